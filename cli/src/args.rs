@@ -6,7 +6,7 @@ pub(crate) mod dlq;
 pub(crate) mod embedding;
 mod files;
 mod flags;
-pub mod help;
+pub(crate) mod help;
 mod http;
 mod new;
 pub(crate) mod objects;
@@ -30,38 +30,38 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 
-pub use self::backup::BackupCommand;
-pub use self::cluster::{
+pub(crate) use self::backup::BackupCommand;
+pub(crate) use self::cluster::{
     ActArgs, ApiArgs, ApplyArgs, ClusterArgs, ClusterCommand, ContextCommand, DeleteArgs, LogsArgs,
     MembershipArgs, OnePipelineArgs, OptionalFiles, PhaseArgs, RollbackArgs, TapArgs, TopArgs, is_manifest,
     pipeline_id,
 };
-pub use self::dlq::{DlqArgs, DlqCommand, Lives};
-pub use self::files::{Files, Values};
-pub use self::flags::Flags;
-pub use self::http::HttpArgs;
-pub use self::new::{Language, NewArgs};
-pub use self::plan::{
+pub(crate) use self::dlq::{DlqArgs, DlqCommand, Lives};
+pub(crate) use self::files::{Files, Values};
+pub(crate) use self::flags::Flags;
+pub(crate) use self::http::HttpArgs;
+pub(crate) use self::new::{Language, NewArgs};
+pub(crate) use self::plan::{
     DoctorArgs, GraphArgs, GraphFormat, LineageArgs, LineageFormat, PlanArgs, PlanFormat, ValidateArgs,
 };
-pub use self::router::RouterArgs;
+pub(crate) use self::router::RouterArgs;
 use self::savepoint::{OffsetsArgs, SavepointCommand};
-pub use self::schema::SchemaCommand;
-pub use self::security::TlsArgs;
-pub use self::settings::SettingsFile;
-pub use self::sidecar::{Ports, SidecarArgs};
-pub use self::sql::SqlArgs;
+pub(crate) use self::schema::SchemaCommand;
+pub(crate) use self::security::TlsArgs;
+pub(crate) use self::settings::SettingsFile;
+pub(crate) use self::sidecar::{Ports, SidecarArgs};
+pub(crate) use self::sql::SqlArgs;
 use self::store::parse_store_setting;
-pub use self::store::{StoreSetting, place};
-pub use self::test::TestArgs;
-pub use self::test_service::TestServiceArgs;
+pub(crate) use self::store::{StoreSetting, place};
+pub(crate) use self::test::TestArgs;
+pub(crate) use self::test_service::TestServiceArgs;
 use self::trash::TrashCommand;
-pub use self::verify::{CutoverArgs, VerifyArgs};
+pub(crate) use self::verify::{CutoverArgs, VerifyArgs};
 
 /// Moves rows between files, object stores, Kafka, databases, Iceberg, queues and HTTP, and keeps the rows that fail.
 #[derive(Debug, Parser)]
 #[command(name = "conveyorctl", version)]
-pub struct Args {
+pub(crate) struct Args {
     /// Options for all commands.
     #[command(flatten)]
     pub global: Global,
@@ -72,7 +72,7 @@ pub struct Args {
 
 /// Options for all commands.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct Global {
+pub(crate) struct Global {
     /// Logs more on standard error (-v: info, -vv: debug). To filter the log, set `CONVEYOR_LOG` or `RUST_LOG`.
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
@@ -89,7 +89,7 @@ pub struct Global {
 
 /// Where this process keeps its log, manifests and state.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct DataDir {
+pub(crate) struct DataDir {
     /// The options that were given as flags.
     #[command(flatten)]
     pub flags: Flags,
@@ -107,12 +107,12 @@ pub struct DataDir {
 
 impl DataDir {
     /// The default directory.
-    pub const USUAL: &str = ".conveyor";
+    pub(crate) const USUAL: &str = ".conveyor";
 }
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Writes a folder with a small example pipeline and its data, or with a service.
     New(NewArgs),
     /// Runs pipelines in this process until they end, or until you press Ctrl-C.
@@ -235,7 +235,7 @@ pub enum Command {
 
 /// `run`.
 #[derive(Debug, ClapArgs)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
@@ -299,7 +299,7 @@ pub struct RunArgs {
 
 /// `get`.
 #[derive(Debug, ClapArgs)]
-pub struct GetArgs {
+pub(crate) struct GetArgs {
     /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups`, `sinks`, `services` or the stored
     /// `objects`, optionally followed by a name.
     #[arg(value_name = "KIND|PIPELINE", num_args = 0..=2)]
@@ -327,7 +327,7 @@ pub struct GetArgs {
 
 /// Kinds of things that `get` lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Listed {
+pub(crate) enum Listed {
     /// Pipelines.
     Pipelines,
     /// The components of pipelines.
@@ -340,7 +340,7 @@ pub enum Listed {
 
 impl GetArgs {
     /// What to list, also accepting the names that other tools use.
-    pub fn kind(&self) -> Option<Listed> {
+    pub(crate) fn kind(&self) -> Option<Listed> {
         use conveyor_api::views::ObjectKind as Kind;
         Some(match self.what.first()?.as_str() {
             "pipelines" | "pipeline" => Listed::Pipelines,
@@ -355,13 +355,13 @@ impl GetArgs {
     }
 
     /// The requested name.
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         let at = usize::from(self.kind().is_some());
         self.what.get(at).map(String::as_str)
     }
 
     /// Whether this pipeline is selected.
-    pub fn means(&self, id: &conveyor_model::PipelineId) -> bool {
+    pub(crate) fn means(&self, id: &conveyor_model::PipelineId) -> bool {
         match (self.one(), &self.namespace) {
             (Some(one), _) => one == *id,
             (None, namespace) => namespace.as_ref().is_none_or(|namespace| *namespace == id.namespace),
@@ -369,7 +369,7 @@ impl GetArgs {
     }
 
     /// The selected pipeline, if one is named.
-    pub fn one(&self) -> Option<conveyor_model::PipelineId> {
+    pub(crate) fn one(&self) -> Option<conveyor_model::PipelineId> {
         let namespace = self.namespace.as_deref().unwrap_or(NAMESPACE);
         self.name().map(|name| pipeline_id(name, namespace))
     }
@@ -377,7 +377,7 @@ impl GetArgs {
 
 /// `certs`.
 #[derive(Debug, ClapArgs)]
-pub struct CertsArgs {
+pub(crate) struct CertsArgs {
     /// The folder for `ca.crt`, `ca.key`, `router-1.crt`, `router-1.key` …, `tokens` and `admin.token` …
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
@@ -420,11 +420,11 @@ const RESET_HELP: &str = "Discards positions and state, and starts from the begi
     `--accept-state-loss`. `plan --reset` lists what would be removed";
 
 /// The default namespace.
-pub const NAMESPACE: &str = conveyor_compile::manifests::NAMESPACE;
+pub(crate) const NAMESPACE: &str = conveyor_compile::manifests::NAMESPACE;
 
 /// Format of standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Human-readable text.
     Text,
     /// One JSON document, in a stable format.

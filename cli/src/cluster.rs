@@ -1,7 +1,7 @@
 //! `conveyorctl` as a cluster client: selects the cluster and calls its REST API.
 
-pub mod context;
+pub(crate) mod context;
 
-pub use client::{Client, Reply};
-pub use context::{Contexts, Target};
-pub use conveyor_api::client;
+pub(crate) use context::Contexts;
+pub use conveyor_api::Target;
+pub use conveyor_api::client::Client;

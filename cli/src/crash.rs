@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use crate::output::talk;
 
 /// Names of all crash points of this build, in a fixed order; empty without the feature.
-pub fn names() -> Vec<&'static str> {
+pub(crate) fn names() -> Vec<&'static str> {
     if !cfg!(feature = "failpoints") {
         return Vec::new();
     }
@@ -35,14 +35,14 @@ fn snapshot_every() -> Option<u64> {
 }
 
 /// Settings of the log of `run`.
-pub fn log_options() -> conveyor_raft::Options {
+pub(crate) fn log_options() -> conveyor_raft::Options {
     let mut options = conveyor_raft::Options::default();
     options.snapshot_every = snapshot_every().unwrap_or(options.snapshot_every);
     options
 }
 
 /// Settings of the log of routers.
-pub fn router_log_settings() -> conveyor_raft::Settings {
+pub(crate) fn router_log_settings() -> conveyor_raft::Settings {
     let mut settings = conveyor_raft::Settings::default();
     if let Some(every) = snapshot_every() {
         settings.snapshot_every = every;
@@ -55,12 +55,12 @@ pub fn router_log_settings() -> conveyor_raft::Settings {
 }
 
 /// `CONVEYOR_LOG_VERSION=1` makes a router or sidecar appear to support only version 1 of stored formats.
-pub fn log_version() -> Option<u32> {
+pub(crate) fn log_version() -> Option<u32> {
     std::env::var("CONVEYOR_LOG_VERSION").ok().filter(|_| cfg!(feature = "failpoints"))?.parse().ok()
 }
 
 /// Arms the crash point named in the environment, if any.
-pub fn arm_from_environment() {
+pub(crate) fn arm_from_environment() {
     let (crash, stop) = (std::env::var("CONVEYOR_CRASH_AT"), std::env::var_os("CONVEYOR_STOP_FILE"));
     if (crash.is_ok() || stop.is_some()) && !cfg!(feature = "failpoints") {
         talk(format_args!(

@@ -6,16 +6,16 @@ use crate::events;
 use crate::output::talk;
 
 /// Success.
-pub const OK: u8 = 0;
+pub(crate) const OK: u8 = 0;
 /// `plan --detailed-exitcode` found changes.
-pub const CHANGES: u8 = 2;
+pub(crate) const CHANGES: u8 = 2;
 /// Bad input or usage.
-pub const BAD_INPUT: u8 = 2;
+pub(crate) const BAD_INPUT: u8 = 2;
 /// An external system is unreachable.
-pub const UNREACHABLE: u8 = 3;
+pub(crate) const UNREACHABLE: u8 = 3;
 
 /// Prints an error for the user and returns its exit code.
-pub fn report(error: &Error) -> u8 {
+pub(crate) fn report(error: &Error) -> u8 {
     if events::is_on() {
         events::error(error);
     } else {

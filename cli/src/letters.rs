@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use conveyor_control::letters::{FieldDecoder, History};
+use conveyor_control::letters::{ClusterStorage, FieldDecoder, History, LetterLocation};
 use conveyor_control::node::DataDirectory as _;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
@@ -12,10 +12,6 @@ use conveyor_model::{Epoch, Error, Kind, Life, PipelineId, Result};
 use conveyor_store::dlq::Era;
 use conveyor_store::{DeadLetterReader, Store};
 use parking_lot::Mutex;
-
-pub use conveyor_control::letters::{
-    ClusterStorage, Condition, LetterLocation, Standings, all_eras, filtered, life_name, lines, of_pipeline,
-};
 
 use crate::args::{ClusterArgs, DataDir, DlqArgs, Lives, NAMESPACE, pipeline_id};
 use crate::cluster::{Client, Target, context};
@@ -25,11 +21,11 @@ use crate::output::talk;
 
 /// Corrupt files that were skipped. Each is reported once, when it is found.
 #[derive(Debug, Clone, Default)]
-pub struct PassedOver(Arc<Mutex<BTreeSet<String>>>);
+pub(crate) struct PassedOver(Arc<Mutex<BTreeSet<String>>>);
 
 impl PassedOver {
     /// Makes a reader skip corrupt files and record them here.
-    pub fn watch(&self, reader: DeadLetterReader) -> DeadLetterReader {
+    pub(crate) fn watch(&self, reader: DeadLetterReader) -> DeadLetterReader {
         let named = self.0.clone();
         reader.passing_over(Arc::new(move |error| {
             let text = error.to_string();
@@ -43,7 +39,7 @@ impl PassedOver {
     ///
     /// # Errors
     /// `dead-letters-unread`.
-    pub fn end(&self) -> Result<()> {
+    pub(crate) fn end(&self) -> Result<()> {
         match self.0.lock().len() {
             0 => Ok(()),
             count => {
@@ -62,22 +58,17 @@ impl PassedOver {
 ///
 /// # Errors
 /// If the cluster's context cannot be resolved.
-pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target>> {
+pub(crate) fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target>> {
     if data.flags.has("data_dir") && data.data_dir.join("log").is_dir() && !context::is_named(cluster) {
         return Ok(None);
     }
     Ok(context::target(cluster)?.or_else(|| context::local_unless(data)))
 }
 
-/// The dead-letter locations that the arguments select.
+/// The dead-letter locations that the arguments select, and the decoder of their rows.
 ///
 /// # Errors
 /// If the data directory or the pipeline is unknown.
-pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<LetterLocation>> {
-    places_with(args, passed, &conveyor_connectors::registry()).await.map(|(places, _)| places)
-}
-
-/// Like [`places`], for pipelines with the sources of `registry`, and with the decoder of their rows.
 pub(crate) async fn places_with(
     args: &DlqArgs,
     passed: &PassedOver,

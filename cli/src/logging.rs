@@ -16,7 +16,7 @@ use crate::args::Global;
 use journal_layer::JournalLayer;
 
 /// Sets up log lines once for the process. `CONVEYOR_LOG`, or else `RUST_LOG`, wins over the flags.
-pub fn init(global: &Global) {
+pub(crate) fn init(global: &Global) {
     // The Kafka client logs every closed connection as an error; the connector reports what matters.
     let quiet =
         format!("error,{}=warn,krafka=off,lapin=off,async_nats=off", conveyor_model::trash::LOG_TARGET);
@@ -54,12 +54,12 @@ pub(crate) fn without_secrets(line: Vec<u8>) -> Vec<u8> {
 }
 
 /// This process's recent log lines, which other processes may request.
-pub fn journal() -> Arc<Journal> {
+pub(crate) fn journal() -> Arc<Journal> {
     static JOURNAL: OnceLock<Arc<Journal>> = OnceLock::new();
     JOURNAL.get_or_init(Arc::default).clone()
 }
 
 /// Whether standard error may carry colours.
-pub fn use_color(global: &Global) -> bool {
+pub(crate) fn use_color(global: &Global) -> bool {
     !global.no_color && std::env::var_os("NO_COLOR").is_none() && std::io::stderr().is_terminal()
 }

@@ -5,8 +5,8 @@ mod watch;
 
 use std::path::{Path, PathBuf};
 
-pub use self::need::{need, warning};
-pub use self::watch::{check_threads, no_thread, spare, watch};
+pub(crate) use self::need::{need, warning};
+pub(crate) use self::watch::{check_threads, no_thread, spare, watch};
 
 /// Lets a test substitute its own `proc` and `sys`.
 const ROOT: &str = "CONVEYOR_MACHINE_ROOT";
@@ -16,7 +16,7 @@ const MEMORY_OF_SUBTASK: u64 = 48 << 20;
 
 /// A limit, and what imposes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bound {
+pub(crate) struct Bound {
     /// Bytes.
     pub bytes: u64,
     /// What the user can change to raise it.
@@ -25,18 +25,18 @@ pub struct Bound {
 
 /// Reads a machine's limits from its system files.
 #[derive(Debug, Clone)]
-pub struct Machine {
+pub(crate) struct Machine {
     root: PathBuf,
 }
 
 impl Machine {
     /// This machine.
-    pub fn here() -> Self {
+    pub(crate) fn here() -> Self {
         Self::at(std::env::var_os(ROOT).map_or_else(|| PathBuf::from("/"), PathBuf::from))
     }
 
     /// A machine whose system files are under `root`.
-    pub fn at(root: impl Into<PathBuf>) -> Self {
+    pub(crate) fn at(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into() }
     }
 
@@ -45,7 +45,7 @@ impl Machine {
     }
 
     /// Memory available to this process; 1 GiB if the system does not report it.
-    pub fn memory(&self) -> Bound {
+    pub(crate) fn memory(&self) -> Bound {
         let machine = Bound { bytes: self.installed().unwrap_or(1 << 30), by: "the machine".to_owned() };
         let others = [
             self.group_memory(),
@@ -65,7 +65,7 @@ impl Machine {
     }
 
     /// A limit of the process, as `ulimit` or `prlimit` set it.
-    pub fn limit(&self, name: &str, by: &str) -> Option<Bound> {
+    pub(crate) fn limit(&self, name: &str, by: &str) -> Option<Bound> {
         let text = self.read("proc/self/limits")?;
         let line = text.lines().find_map(|l| l.strip_prefix("Max ")?.strip_prefix(name))?;
         let bytes = line.split_whitespace().next()?.parse().ok()?;
@@ -73,7 +73,7 @@ impl Machine {
     }
 
     /// The lowest limit of the cgroup and its ancestors.
-    pub fn group_memory(&self) -> Option<Bound> {
+    pub(crate) fn group_memory(&self) -> Option<Bound> {
         let least = |folders: Vec<PathBuf>, file: &str| {
             let limits = folders.iter().filter_map(|folder| {
                 let path = folder.join(file);
@@ -90,7 +90,7 @@ impl Machine {
     }
 
     /// Processors available, given the machine and the cgroup's CPU quota.
-    pub fn cores(&self) -> usize {
+    pub(crate) fn cores(&self) -> usize {
         let there = std::thread::available_parallelism().map_or(1, usize::from);
         let numbers =
             |text: String| -> Vec<i64> { text.split_whitespace().filter_map(|n| n.parse().ok()).collect() };
@@ -110,7 +110,7 @@ impl Machine {
     }
 
     /// Default subtasks per node: one per processor, unless there is too little memory for that.
-    pub fn parallelism(&self) -> u32 {
+    pub(crate) fn parallelism(&self) -> u32 {
         let fit = (self.memory().bytes / MEMORY_OF_SUBTASK).max(1);
         u32::try_from(fit).unwrap_or(u32::MAX).min(u32::try_from(self.cores()).unwrap_or(u32::MAX))
     }

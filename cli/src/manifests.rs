@@ -15,8 +15,8 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_planner::schemas::Draft;
 use conveyor_planner::{Diagnostic, Document, ManifestText, Parsed, Severity, params};
 
-pub use conveyor_compile::manifests::{Failure, Loaded};
-pub use conveyor_control::node::Known;
+pub(crate) use conveyor_compile::manifests::{Failure, Loaded};
+pub(crate) use conveyor_control::node::Known;
 
 use crate::args::{DataDir, Files, NAMESPACE};
 use crate::codes;
@@ -31,12 +31,12 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 ///
 /// # Errors
 /// All errors in all documents, or the first file that cannot be read.
-pub async fn load(files: &Files, registry: &Registry, look_outside: bool) -> Result<Loaded, Failure> {
+pub(crate) async fn load(files: &Files, registry: &Registry, look_outside: bool) -> Result<Loaded, Failure> {
     load_on(files, registry, look_outside, Known::default()).await
 }
 
 /// Like [`load`], for pipelines that are being resumed.
-pub async fn load_on(
+pub(crate) async fn load_on(
     files: &Files,
     registry: &Registry,
     look_outside: bool,
@@ -113,7 +113,7 @@ pub(crate) fn explain_missing(mut failure: Failure, advice: impl Fn(&str) -> Str
 
 /// Manifests as sent to a cluster: one text, with a map back to the source files.
 #[derive(Debug)]
-pub struct Bundle {
+pub(crate) struct Bundle {
     /// All documents.
     pub text: String,
     /// For each part: the file name, and its first line in the text and in the file, both from 1.
@@ -125,7 +125,7 @@ impl Bundle {
     const BETWEEN: &str = "\n---\n";
 
     /// Concatenates all parts.
-    pub fn of<'a>(all: impl IntoIterator<Item = &'a ManifestText>) -> Self {
+    pub(crate) fn of<'a>(all: impl IntoIterator<Item = &'a ManifestText>) -> Self {
         let (mut text, mut parts) = (String::new(), Vec::new());
         for part in all {
             if !parts.is_empty() {
@@ -138,7 +138,7 @@ impl Bundle {
     }
 
     /// Maps a router's finding back to its location in the source file.
-    pub fn diagnostic(&self, found: Finding) -> Diagnostic {
+    pub(crate) fn diagnostic(&self, found: Finding) -> Diagnostic {
         let line = usize::try_from(found.line).unwrap_or(usize::MAX);
         // Line 0 is in none of the files.
         let part = self.parts.iter().rev().find(|(_, first, _)| *first <= line);
@@ -159,7 +159,7 @@ impl Bundle {
     }
 
     /// The warnings in a router's response, minus those that the user already knows.
-    pub fn relevant_warnings(&self, found: &[Finding]) -> Vec<Diagnostic> {
+    pub(crate) fn relevant_warnings(&self, found: &[Finding]) -> Vec<Diagnostic> {
         let here = std::env::current_dir().unwrap_or_default();
         // The outcome says that a pipeline waits.
         let new = |one: &&Finding| {
@@ -184,14 +184,14 @@ impl ManifestOrigin for Bundle {
 }
 
 /// Shows warnings on standard error, each once.
-pub fn show_warnings(all: &[Diagnostic]) {
+pub(crate) fn show_warnings(all: &[Diagnostic]) {
     let texts: BTreeSet<String> = all.iter().map(ToString::to_string).collect();
     texts.iter().for_each(|text| talk(format_args!("{text}\n")));
 }
 
 /// Manifests that passed all checks that need no access to their sources.
 #[derive(Debug)]
-pub struct Checked {
+pub(crate) struct Checked {
     /// The selected pipelines, each with the documents that it needs.
     pub pipelines: BTreeMap<PipelineId, Vec<ManifestText>>,
     /// Warnings about objects that no pipeline needs.
@@ -202,7 +202,7 @@ pub struct Checked {
 ///
 /// # Errors
 /// All errors in all documents, or the first file that cannot be read.
-pub fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
+pub(crate) fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
     let (checked, _) = with_objects(files, registry)?;
     if checked.pipelines.is_empty() { Err(no_pipeline()) } else { Ok(checked) }
 }
@@ -268,7 +268,7 @@ fn no_pipeline() -> Failure {
 ///
 /// # Errors
 /// All errors in all documents.
-pub fn check(documents: &[Document], registry: &Registry) -> Result<Checked, Failure> {
+pub(crate) fn check(documents: &[Document], registry: &Registry) -> Result<Checked, Failure> {
     Ok(check_with_objects(&conveyor_planner::parse_partial(documents, registry))?.0)
 }
 

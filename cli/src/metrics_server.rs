@@ -23,7 +23,7 @@ type Pipelines = Arc<dyn Fn() -> Vec<(PipelineId, Arc<Metrics>)> + Send + Sync>;
 ///
 /// # Errors
 /// `BadInput` for an address outside loopback without `--insecure`, or one that cannot be bound.
-pub async fn start(
+pub(crate) async fn start(
     address: SocketAddr,
     insecure: bool,
     pipelines: Vec<(PipelineId, Arc<Metrics>)>,

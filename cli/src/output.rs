@@ -7,14 +7,14 @@ use std::io::{IsTerminal, Write};
 use arrow::array::RecordBatch;
 use conveyor_model::{Error, Result};
 
-pub use conveyor_control::letters::readable;
+pub(crate) use conveyor_control::letters::readable;
 
-pub use self::stream::Rows;
+pub(crate) use self::stream::Rows;
 use crate::args::Format;
 use crate::{codes, events};
 
 /// Writes a message line to standard error, ignoring a closed pipe.
-pub fn talk(text: impl std::fmt::Display) {
+pub(crate) fn talk(text: impl std::fmt::Display) {
     if events::is_on() {
         return events::emit("message", serde_json::json!({"text": text.to_string().trim_end()}));
     }
@@ -23,7 +23,7 @@ pub fn talk(text: impl std::fmt::Display) {
 }
 
 /// Writes help or a usage error, in colour if supported and enabled. A closed pipe is not an error.
-pub fn help(text: &clap::builder::StyledStr, is_error: bool, line: &[std::ffi::OsString]) {
+pub(crate) fn help(text: &clap::builder::StyledStr, is_error: bool, line: &[std::ffi::OsString]) {
     let terminal = if is_error { std::io::stderr().is_terminal() } else { std::io::stdout().is_terminal() };
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
         || line.iter().any(|word| word == "--no-color");
@@ -41,7 +41,7 @@ pub fn help(text: &clap::builder::StyledStr, is_error: bool, line: &[std::ffi::O
 ///
 /// # Errors
 /// For any other failure to write.
-pub fn line(text: &str) -> Result<()> {
+pub(crate) fn line(text: &str) -> Result<()> {
     raw(|out| writeln!(out, "{text}"))
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn raw(write: impl FnOnce(&mut std::io::StdoutLock<'_>) -> std::io::R
 ///
 /// # Errors
 /// If standard output cannot be written.
-pub fn json(value: &serde_json::Value) -> Result<()> {
+pub(crate) fn json(value: &serde_json::Value) -> Result<()> {
     line(&format!("{value:#}"))
 }
 
@@ -66,7 +66,7 @@ pub fn json(value: &serde_json::Value) -> Result<()> {
 ///
 /// # Errors
 /// If standard output cannot be written.
-pub fn documents(all: Vec<serde_json::Value>, format: Format) -> Result<()> {
+pub(crate) fn documents(all: Vec<serde_json::Value>, format: Format) -> Result<()> {
     if format == Format::Ndjson {
         return all.iter().try_for_each(|one| line(&one.to_string()));
     }
@@ -77,7 +77,7 @@ pub fn documents(all: Vec<serde_json::Value>, format: Format) -> Result<()> {
 ///
 /// # Errors
 /// If standard output cannot be written.
-pub fn table<const N: usize>(
+pub(crate) fn table<const N: usize>(
     header: &[&'static str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> Result<()> {
@@ -86,7 +86,7 @@ pub fn table<const N: usize>(
 
 /// A table printed incrementally: the header once, and later rows aligned with the first ones.
 #[derive(Debug)]
-pub struct Listing<const N: usize> {
+pub(crate) struct Listing<const N: usize> {
     header: [&'static str; N],
     /// Column widths so far; empty before the first rows.
     widths: Vec<u16>,
@@ -94,7 +94,7 @@ pub struct Listing<const N: usize> {
 
 impl<const N: usize> Listing<N> {
     /// Creates it without writing anything.
-    pub fn new(header: [&'static str; N]) -> Self {
+    pub(crate) fn new(header: [&'static str; N]) -> Self {
         Self { header, widths: Vec::new() }
     }
 
@@ -102,7 +102,7 @@ impl<const N: usize> Listing<N> {
     ///
     /// # Errors
     /// If standard output cannot be written.
-    pub fn show(&mut self, rows: impl IntoIterator<Item = [String; N]>) -> Result<()> {
+    pub(crate) fn show(&mut self, rows: impl IntoIterator<Item = [String; N]>) -> Result<()> {
         use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
         let mut table = Table::new();
         // In a terminal the longest column is wrapped; in a pipe each row stays one line.
@@ -131,7 +131,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 /// A span of time in its largest unit that fits: `0.4 s`, `12 s`, `3 min`, `5 h`, `2 d`.
-pub fn span(seconds: f64) -> String {
+pub(crate) fn span(seconds: f64) -> String {
     match seconds {
         s if s < 9.95 => format!("{s:.1} s"),
         s if s < 120.0 => format!("{s:.0} s"),
@@ -145,7 +145,7 @@ pub fn span(seconds: f64) -> String {
 ///
 /// # Errors
 /// If a column cannot be shown or standard output cannot be written.
-pub fn rows(batches: &[RecordBatch], format: Format) -> Result<()> {
+pub(crate) fn rows(batches: &[RecordBatch], format: Format) -> Result<()> {
     let failed =
         |e: arrow::error::ArrowError| Error::runtime(codes::SHOW_ROWS, "the rows cannot be shown").because(e);
     let batches: &[RecordBatch] = &batches.iter().map(readable::readable).collect::<Vec<_>>();

@@ -18,7 +18,7 @@ use crate::output::{self, talk};
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// The result of one connection test.
-pub struct Tried {
+pub(crate) struct Tried {
     /// The pipeline that it belongs to.
     pub pipeline: PipelineId,
     /// `source`, `lookup` or `sink`.
@@ -32,7 +32,7 @@ pub struct Tried {
 }
 
 /// Tries all connections of compiled pipelines.
-pub async fn try_all(loaded: &Loaded, registry: &Registry) -> Vec<Tried> {
+pub(crate) async fn try_all(loaded: &Loaded, registry: &Registry) -> Vec<Tried> {
     let tries = loaded.compiled.iter().flat_map(|compiled| {
         let plan = &compiled.plan;
         let found = loaded.objects.discoveries(&plan.pipeline);
@@ -139,7 +139,7 @@ fn one<'a>(
 }
 
 /// One line of text output: `ok    sink out (file): out may be listed and written`.
-pub fn line(tried: &Tried) -> String {
+pub(crate) fn line(tried: &Tried) -> String {
     let Tried { role, name, connector, result, .. } = tried;
     match result {
         Ok(probe) if probe.seen.is_empty() => {
@@ -151,7 +151,7 @@ pub fn line(tried: &Tried) -> String {
 }
 
 /// The result as a JSON document.
-pub fn document(tried: &Tried) -> Value {
+pub(crate) fn document(tried: &Tried) -> Value {
     let mut document = json!({
         "namespace": tried.pipeline.namespace,
         "pipeline": tried.pipeline.name,
@@ -174,7 +174,7 @@ pub fn document(tried: &Tried) -> Value {
 ///
 /// # Errors
 /// When standard output cannot be written.
-pub fn show(all: &[Tried]) -> Result<()> {
+pub(crate) fn show(all: &[Tried]) -> Result<()> {
     let mut of = None;
     for tried in all {
         if of != Some(&tried.pipeline) {
@@ -190,7 +190,7 @@ pub fn show(all: &[Tried]) -> Result<()> {
 ///
 /// # Errors
 /// The first connection that fails.
-pub fn conclude(all: Vec<Tried>) -> Result<(), Failure> {
+pub(crate) fn conclude(all: Vec<Tried>) -> Result<(), Failure> {
     let mut failed = all.into_iter().filter_map(|tried| tried.result.err());
     let Some(first) = failed.next() else { return Ok(()) };
     failed.for_each(|error| talk(format_args!("error: {error}")));

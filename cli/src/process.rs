@@ -9,7 +9,7 @@ use crate::signals::Signals;
 ///
 /// # Errors
 /// If signal handlers cannot be installed, since the process could then not be drained.
-pub fn drain_then_stop() -> Result<(CancellationToken, CancellationToken)> {
+pub(crate) fn drain_then_stop() -> Result<(CancellationToken, CancellationToken)> {
     let mut signals = Signals::catch()?;
     let (drain, stop) = (CancellationToken::new(), CancellationToken::new());
     let (first, second) = (drain.clone(), stop.clone());

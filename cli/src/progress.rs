@@ -27,7 +27,7 @@ const NAME: usize = 12;
 static BARS: OnceLock<MultiProgress> = OnceLock::new();
 
 /// A writer for log lines that does not corrupt the progress display.
-pub fn stderr_writer() -> impl Write {
+pub(crate) fn stderr_writer() -> impl Write {
     struct Above(Vec<u8>);
     impl Write for Above {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -52,17 +52,17 @@ pub fn stderr_writer() -> impl Write {
 }
 
 /// Gives the counters of a pipeline, which are new after each start.
-pub type CurrentMetrics = Box<dyn Fn() -> Arc<Metrics> + Send + Sync>;
+pub(crate) type CurrentMetrics = Box<dyn Fn() -> Arc<Metrics> + Send + Sync>;
 
 /// A running progress display.
-pub struct Shown {
+pub(crate) struct Shown {
     end: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Shown {
     /// Removes the display.
-    pub async fn finish(self) {
+    pub(crate) async fn finish(self) {
         self.end.cancel();
         if let Err(error) = self.task.await {
             tracing::warn!("the progress display ended early: {error}");
@@ -71,7 +71,7 @@ impl Shown {
 }
 
 /// Starts to show the progress of these pipelines on standard error.
-pub fn start(global: &Global, all: Vec<(PipelineId, CurrentMetrics)>) -> Shown {
+pub(crate) fn start(global: &Global, all: Vec<(PipelineId, CurrentMetrics)>) -> Shown {
     let end = CancellationToken::new();
     let terminal = io::stderr().is_terminal() && !global.quiet && !global.log_json;
     let views: Vec<View> = all.into_iter().map(|(id, metrics)| View::new(id, metrics)).collect();

@@ -3,6 +3,7 @@
 //! A setting is an option with an environment variable. A value from the settings file becomes the option's
 //! default, so that any other source overrides it, and every value goes through the option's own parser.
 
+#[cfg(test)]
 mod table;
 
 use std::ffi::OsString;
@@ -17,8 +18,6 @@ use crate::args::{Args, SchemaCommand, help};
 use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, talk};
-
-pub use table::table;
 
 /// The commands that read a settings file.
 const VERBS: [&str; 3] = ["router", "sidecar", "run"];

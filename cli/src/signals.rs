@@ -13,7 +13,7 @@ use crate::codes;
 const MOMENT: Duration = Duration::from_millis(250);
 
 /// A stream of Ctrl-C and SIGTERM signals.
-pub struct Signals {
+pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
@@ -23,7 +23,7 @@ impl Signals {
     ///
     /// # Errors
     /// If they cannot be installed; Ctrl-C then ends the process at once.
-    pub fn catch() -> Result<Self> {
+    pub(crate) fn catch() -> Result<Self> {
         let caught = |kind| {
             signal(kind).map_err(|e| Error::runtime(codes::SIGNALS, "signals cannot be caught").because(e))
         };
@@ -31,7 +31,7 @@ impl Signals {
     }
 
     /// Waits for the next signal. Cancel-safe: one that arrives in between is kept for the next call.
-    pub async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -39,7 +39,7 @@ impl Signals {
     }
 
     /// Waits for a signal that is not a duplicate of the last one.
-    pub async fn another(&mut self) {
+    pub(crate) async fn another(&mut self) {
         tokio::time::sleep(MOMENT).await;
         while self.next().now_or_never().is_some() {}
         self.next().await;
@@ -47,7 +47,7 @@ impl Signals {
 }
 
 /// A token that the first Ctrl-C or SIGTERM cancels. A second one ends the process at once, as by default.
-pub fn shutdown() -> CancellationToken {
+pub(crate) fn shutdown() -> CancellationToken {
     let token = CancellationToken::new();
     match Signals::catch() {
         Ok(mut signals) => {

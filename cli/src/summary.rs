@@ -16,7 +16,7 @@ use crate::args::NAMESPACE;
 use crate::codes;
 
 /// The human-readable summary, in several lines.
-pub fn text(plan: &Plan, summary: &Summary) -> String {
+pub(crate) fn text(plan: &Plan, summary: &Summary) -> String {
     text_with(plan, summary, None)
 }
 
@@ -94,7 +94,7 @@ fn show_command(pipeline: &PipelineId) -> String {
 }
 
 /// Explains a node's unchecked rows, late rows and dropped values, if it has any.
-pub fn notices(counters: &RowCounters) -> impl Iterator<Item = String> + use<> {
+pub(crate) fn notices(counters: &RowCounters) -> impl Iterator<Item = String> + use<> {
     let late = "rows came too late for `dedupe` to check them, and may be duplicates; remove its `within` to \
                 compare by key alone, or raise `allowedLateness` in the source's `eventTime`";
     let dropped = "values were dropped because their keys or columns are not in the plan; the log \
@@ -132,7 +132,7 @@ pub(crate) fn open_windows(steps: &[StepWindows], last: &str) -> Vec<String> {
 }
 
 /// Where the sinks write, as further lines of [`text`].
-pub fn destinations(plan: &Plan, registry: &Registry) -> String {
+pub(crate) fn destinations(plan: &Plan, registry: &Registry) -> String {
     let line = |node: &Node| {
         let NodeOutput::Sink(sink) = &node.output else { return None };
         let place = registry.sinks.get(sink.connector.as_str())?.destination(&sink.config)?;
@@ -156,7 +156,7 @@ fn unmatched(plan: &Plan, node: &NodeSummary) -> String {
 }
 
 /// The files that sources skipped as unreadable, one per line; `None` if there were none.
-pub fn aside(nodes: &[NodeSnapshot]) -> Option<String> {
+pub(crate) fn aside(nodes: &[NodeSnapshot]) -> Option<String> {
     let mut out = String::new();
     for node in nodes.iter().filter(|node| node.aside.count > 0) {
         let SetAside { count, newest } = &node.aside;
@@ -167,7 +167,7 @@ pub fn aside(nodes: &[NodeSnapshot]) -> Option<String> {
 }
 
 /// A line for each source that has refused requests.
-pub fn refused(nodes: &[NodeSnapshot]) -> Vec<String> {
+pub(crate) fn refused(nodes: &[NodeSnapshot]) -> Vec<String> {
     let line = |node: &NodeSnapshot| {
         let counts: Vec<_> = node.refused.iter().map(|(code, count)| format!("{code} ({count})")).collect();
         format!("warning: {} has refused requests: {}", node.name, counts.join(", "))
@@ -177,7 +177,7 @@ pub fn refused(nodes: &[NodeSnapshot]) -> Vec<String> {
 
 /// The error for a finished job whose share of dead letters exceeds the limit. While running, that is checked
 /// per minute and above a minimum row count; here the whole run counts, however small.
-pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
+pub(crate) fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
     let read: u64 = of_kind(summary, "source").map(|n| n.counters.rows_in).sum();
     let read = summary.nodes.iter().map(|n| n.counters.produced).fold(read, u64::max);
     let failed = summary.failed_rows;
@@ -259,7 +259,7 @@ fn node_line(node: &NodeSummary, name: &str, c: &RowCounters) -> String {
 }
 
 /// The closing summary as a stable JSON document.
-pub fn json(pipeline: &PipelineId, summary: &Summary) -> serde_json::Value {
+pub(crate) fn json(pipeline: &PipelineId, summary: &Summary) -> serde_json::Value {
     let nodes: Vec<_> = summary
         .nodes
         .iter()
@@ -277,7 +277,7 @@ pub fn json(pipeline: &PipelineId, summary: &Summary) -> serde_json::Value {
 }
 
 /// `1.2 M`, `34.5 k`: three digits and a metric prefix.
-pub fn human(value: f64) -> String {
+pub(crate) fn human(value: f64) -> String {
     for (unit, word) in [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k")] {
         if value >= unit {
             return format!("{:.2} {word}", value / unit);

@@ -6,7 +6,7 @@ use super::{ClusterArgs, Format};
 
 /// `backup …`.
 #[derive(Debug, Subcommand)]
-pub enum BackupCommand {
+pub(crate) enum BackupCommand {
     /// Backs up the control state of a running cluster.
     Create {
         /// Where backups are kept.
@@ -60,7 +60,7 @@ pub enum BackupCommand {
 
 /// Where backups are kept.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct BackupPlace {
+pub(crate) struct BackupPlace {
     /// Where backups are kept: a directory or `s3://`, `gs://`, `az://`.
     #[arg(long = "at", aliases = ["dest", "source"], env = "CONVEYOR_BACKUPS", value_name = "URL")]
     pub location: String,

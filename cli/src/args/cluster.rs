@@ -10,7 +10,7 @@ use super::{Files, Flags, Format, NAMESPACE, parse_duration};
 
 /// Selects a cluster.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     /// The options that were given as flags.
     #[command(flatten)]
     pub flags: Flags,
@@ -31,7 +31,7 @@ pub struct ClusterArgs {
 
 /// A pipeline, `name` or `namespace/name`.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct PipelineArg {
+pub(crate) struct PipelineArg {
     /// The pipeline, `name` or `namespace/name`.
     #[arg(value_name = "PIPELINE")]
     pub name: String,
@@ -42,13 +42,13 @@ pub struct PipelineArg {
 
 impl PipelineArg {
     /// The pipeline's id.
-    pub fn id(&self) -> conveyor_model::PipelineId {
+    pub(crate) fn id(&self) -> conveyor_model::PipelineId {
         pipeline_id(&self.name, &self.namespace)
     }
 }
 
 /// Resolves `name` within a namespace, or `namespace/name`.
-pub fn pipeline_id(name: &str, namespace: &str) -> conveyor_model::PipelineId {
+pub(crate) fn pipeline_id(name: &str, namespace: &str) -> conveyor_model::PipelineId {
     match name.split_once('/') {
         Some((namespace, name)) => conveyor_model::PipelineId::new(namespace, name),
         None => conveyor_model::PipelineId::new(namespace, name),
@@ -57,7 +57,7 @@ pub fn pipeline_id(name: &str, namespace: &str) -> conveyor_model::PipelineId {
 
 /// `apply`.
 #[derive(Debug, ClapArgs)]
-pub struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// Manifests as with `-f`, or a plan from `plan --out`. A plan is applied exactly, or refused if the
     /// cluster has changed since.
     #[arg(value_name = "MANIFEST|PLAN", required_unless_present = "files")]
@@ -92,7 +92,7 @@ pub struct ApplyArgs {
 
 /// Manifests, for commands where they are optional.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct OptionalFiles {
+pub(crate) struct OptionalFiles {
     /// A manifest file, a folder of them, or `-` for standard input. May be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-")]
     pub files: Vec<PathBuf>,
@@ -109,7 +109,7 @@ pub struct OptionalFiles {
 
 impl OptionalFiles {
     /// Converts to the form that other commands use, adding the paths `named` without `-f`.
-    pub fn files(&self, named: Vec<PathBuf>) -> Files {
+    pub(crate) fn files(&self, named: Vec<PathBuf>) -> Files {
         Files {
             files: self.files.clone(),
             named,
@@ -122,7 +122,7 @@ impl OptionalFiles {
 }
 
 /// Whether an argument must be a manifest path: pipeline names have no dots, and at most one slash.
-pub fn is_manifest(word: &str) -> bool {
+pub(crate) fn is_manifest(word: &str) -> bool {
     let file = [".yaml", ".yml"].iter().any(|ending| word.ends_with(ending));
     file || word == "-"
         || word.starts_with(['.', '/'])
@@ -132,7 +132,7 @@ pub fn is_manifest(word: &str) -> bool {
 
 /// Arguments of a command that changes one pipeline.
 #[derive(Debug, ClapArgs)]
-pub struct ActArgs {
+pub(crate) struct ActArgs {
     /// Which.
     #[command(flatten)]
     pub pipeline: PipelineArg,
@@ -152,7 +152,7 @@ pub struct ActArgs {
 
 /// Arguments of a command that starts or stops a pipeline.
 #[derive(Debug, ClapArgs)]
-pub struct PhaseArgs {
+pub(crate) struct PhaseArgs {
     /// Which, and how.
     #[command(flatten)]
     pub act: ActArgs,
@@ -166,7 +166,7 @@ pub struct PhaseArgs {
 
 /// `delete`.
 #[derive(Debug, ClapArgs)]
-pub struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// The pipeline, `name` or `namespace/name`, a stored object such as `Source/name`, or a manifest as with `-f`.
     #[arg(value_name = "PIPELINE|MANIFEST", conflicts_with = "files", required_unless_present = "files")]
     pub name: Option<String>,
@@ -195,7 +195,7 @@ pub struct DeleteArgs {
 
 /// `rollback`.
 #[derive(Debug, ClapArgs)]
-pub struct RollbackArgs {
+pub(crate) struct RollbackArgs {
     /// Which pipeline.
     #[command(flatten)]
     pub act: ActArgs,
@@ -216,7 +216,7 @@ pub struct RollbackArgs {
 
 /// Arguments of a command that inspects one pipeline.
 #[derive(Debug, ClapArgs)]
-pub struct OnePipelineArgs {
+pub(crate) struct OnePipelineArgs {
     /// Which.
     #[command(flatten)]
     pub pipeline: PipelineArg,
@@ -230,7 +230,7 @@ pub struct OnePipelineArgs {
 
 /// `top`.
 #[derive(Debug, ClapArgs)]
-pub struct TopArgs {
+pub(crate) struct TopArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
@@ -247,7 +247,7 @@ pub struct TopArgs {
 
 /// `logs`.
 #[derive(Debug, ClapArgs)]
-pub struct LogsArgs {
+pub(crate) struct LogsArgs {
     /// Only lines about this pipeline, `name` or `namespace/name`.
     #[arg(value_name = "PIPELINE")]
     pub name: Option<String>,
@@ -276,7 +276,7 @@ pub struct LogsArgs {
 
 /// `tap`.
 #[derive(Debug, ClapArgs)]
-pub struct TapArgs {
+pub(crate) struct TapArgs {
     /// Which pipeline.
     #[command(flatten)]
     pub pipeline: PipelineArg,
@@ -305,7 +305,7 @@ pub struct TapArgs {
 
 /// `cluster …`.
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Shows routers, sidecars and the leader.
     Status {
         /// Which cluster.
@@ -324,7 +324,7 @@ pub enum ClusterCommand {
 
 /// `cluster add`.
 #[derive(Debug, ClapArgs)]
-pub struct AddRouterArgs {
+pub(crate) struct AddRouterArgs {
     /// The router's `--node-id`. It must never have been used with another data directory.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
@@ -350,7 +350,7 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
 
 /// `cluster remove`.
 #[derive(Debug, ClapArgs)]
-pub struct RemoveRouterArgs {
+pub(crate) struct RemoveRouterArgs {
     /// The router's `--node-id`.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
@@ -361,7 +361,7 @@ pub struct RemoveRouterArgs {
 
 /// Options for a membership change.
 #[derive(Debug, ClapArgs)]
-pub struct MembershipArgs {
+pub(crate) struct MembershipArgs {
     /// Which cluster.
     #[command(flatten)]
     pub cluster: ClusterArgs,
@@ -375,7 +375,7 @@ pub struct MembershipArgs {
 
 /// `context …`.
 #[derive(Debug, Subcommand)]
-pub enum ContextCommand {
+pub(crate) enum ContextCommand {
     /// Lists contexts; a star marks the current one.
     Ls {
         /// Output format.
@@ -404,7 +404,7 @@ pub enum ContextCommand {
 
 /// `api`.
 #[derive(Debug, ClapArgs)]
-pub struct ApiArgs {
+pub(crate) struct ApiArgs {
     /// The path with its query, `/v1/pipelines`.
     #[arg(value_name = "PATH")]
     pub path: String,

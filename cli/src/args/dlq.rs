@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Args as ClapArgs, Command, FromArgMatches, Subcommand, ValueEnum as _};
-pub use conveyor_control::letters::Lives;
+pub(crate) use conveyor_control::letters::Lives;
 
 use super::{ClusterArgs, DataDir, Files, Format};
 
 /// `dlq …`.
 #[derive(Debug, Subcommand)]
-pub enum DlqCommand {
+pub(crate) enum DlqCommand {
     /// Counts dead letters by pipeline, step and code.
     Ls(DlqArgs),
     /// Shows the dead letters that have not been replayed, newest first.
@@ -90,7 +90,7 @@ pub enum DlqCommand {
 
 /// Which dead letters.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct DlqArgs {
+pub(crate) struct DlqArgs {
     /// The pipeline. Defaults to all in the data directory.
     #[arg(long, value_name = "NAME")]
     pub pipeline: Option<String>,

@@ -9,7 +9,7 @@ use crate::codes;
 
 /// Where manifests come from.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub struct Files {
+pub(crate) struct Files {
     /// Another way to give a MANIFEST. May be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-")]
     pub files: Vec<PathBuf>,
@@ -32,14 +32,14 @@ pub struct Files {
 
 impl Files {
     /// All manifest paths, given with or without `-f`.
-    pub fn all(&self) -> Vec<PathBuf> {
+    pub(crate) fn all(&self) -> Vec<PathBuf> {
         self.files.iter().chain(&self.named).cloned().collect()
     }
 }
 
 /// Values of parameters.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub struct Values {
+pub(crate) struct Values {
     /// Gives a parameter its value, overriding `--values`. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     pub set: Vec<(String, String)>,

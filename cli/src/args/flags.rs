@@ -8,11 +8,11 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 /// The options given as flags, rather than by the environment or a settings file. It must be declared before
 /// the options that it tracks, because parsing consumes them.
 #[derive(Debug, Clone, Default)]
-pub struct Flags(BTreeSet<String>);
+pub(crate) struct Flags(BTreeSet<String>);
 
 impl Flags {
     /// Whether an option was given, by the name of its field.
-    pub fn has(&self, option: &str) -> bool {
+    pub(crate) fn has(&self, option: &str) -> bool {
         self.0.contains(option)
     }
 }

@@ -11,7 +11,7 @@ use clap::{Arg, Command, CommandFactory as _, Subcommand as _};
 use super::{Args, SchemaCommand};
 
 /// Width of help text, in columns.
-pub const WIDTH: usize = 80;
+pub(crate) const WIDTH: usize = 80;
 
 /// The command groups that `--help` lists.
 const GROUPS: [(&str, &[&str]); 4] = [
@@ -94,7 +94,7 @@ const SYNONYMS: [(&str, &[&str]); 17] = [
 ];
 
 /// The command line, with its help formatted.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     let named = SchemaCommand::augment_subcommands(Command::new("schema"));
     let command =
         Args::command().mut_subcommand("schema", |verb| verb.subcommands(named.get_subcommands().cloned()));
@@ -165,7 +165,7 @@ fn usage(verb: &Command, path: &str) -> String {
 }
 
 /// Suggests the intended command when an unknown one was typed.
-pub fn suggest(error: &mut clap::Error, line: &[std::ffi::OsString]) {
+pub(crate) fn suggest(error: &mut clap::Error, line: &[std::ffi::OsString]) {
     let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(typed))) =
         (error.kind(), error.get(ContextKind::InvalidSubcommand))
     else {
@@ -219,7 +219,7 @@ fn nearest<'a>(typed: &str, names: &[&'a str]) -> Option<&'a str> {
 }
 
 /// Wraps long lines, indenting to the start of their last column. Escape sequences have no width.
-pub fn fitted(text: &str) -> String {
+pub(crate) fn fitted(text: &str) -> String {
     let mut all = String::with_capacity(text.len() + 64);
     for (number, line) in text.split('\n').enumerate() {
         if number > 0 {

@@ -12,7 +12,7 @@ use crate::codes;
 
 /// The path prefix and the certificate of the HTTP port.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub struct HttpArgs {
+pub(crate) struct HttpArgs {
     /// Also serves the dashboard and the APIs under this path, for a proxy that does not remove it.
     #[arg(long, env = "HTTP_PATH_PREFIX", value_name = "PATH")]
     pub http_path_prefix: Option<PathPrefix>,
@@ -29,7 +29,7 @@ impl HttpArgs {
     ///
     /// # Errors
     /// `tls-incomplete` if only one of certificate and key is given.
-    pub fn settings(&self) -> Result<HttpSettings> {
+    pub(crate) fn settings(&self) -> Result<HttpSettings> {
         if self.http_tls_cert.is_some() != self.http_tls_key.is_some() {
             return Err(Error::bad_input(
                 codes::TLS_INCOMPLETE,

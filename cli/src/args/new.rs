@@ -6,7 +6,7 @@ use super::Format;
 
 /// Options of `new`.
 #[derive(Debug, clap::Args)]
-pub struct NewArgs {
+pub(crate) struct NewArgs {
     /// Name of the folder and of the pipeline, or `service` for a pipeline with a function of your own.
     pub name: String,
     /// After `service`: name of the folder and of the pipeline; `service` by default.
@@ -22,7 +22,7 @@ pub struct NewArgs {
 
 /// A language that has an SDK for services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Language {
+pub(crate) enum Language {
     /// Needs Python 3.14 with pyarrow.
     Python,
     /// Needs Go 1.27.

@@ -8,7 +8,7 @@ use super::{ClusterArgs, DataDir, Files, Format, OptionalFiles};
 
 /// `validate`.
 #[derive(Debug, ClapArgs)]
-pub struct ValidateArgs {
+pub(crate) struct ValidateArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: Files,
@@ -22,7 +22,7 @@ pub struct ValidateArgs {
 
 /// `plan`.
 #[derive(Debug, ClapArgs)]
-pub struct PlanArgs {
+pub(crate) struct PlanArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: Files,
@@ -48,7 +48,7 @@ pub struct PlanArgs {
 
 /// `doctor`.
 #[derive(Debug, ClapArgs)]
-pub struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     /// Manifests.
     #[command(flatten)]
     pub files: Files,
@@ -59,7 +59,7 @@ pub struct DoctorArgs {
 
 /// `graph`.
 #[derive(Debug, ClapArgs)]
-pub struct GraphArgs {
+pub(crate) struct GraphArgs {
     /// A manifest as with `-f`, or a pipeline of a cluster, `name` or `namespace/name`.
     #[arg(value_name = "MANIFEST|PIPELINE", conflicts_with = "files", required_unless_present = "files")]
     pub of: Option<String>,
@@ -79,7 +79,7 @@ pub struct GraphArgs {
 
 /// `lineage`.
 #[derive(Debug, ClapArgs)]
-pub struct LineageArgs {
+pub(crate) struct LineageArgs {
     /// A manifest as with `-f`, or a pipeline of a cluster, `name` or `namespace/name`.
     #[arg(value_name = "MANIFEST|PIPELINE", conflicts_with = "files", required_unless_present = "files")]
     pub of: Option<String>,
@@ -96,7 +96,7 @@ pub struct LineageArgs {
 
 /// The output format of lineage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LineageFormat {
+pub(crate) enum LineageFormat {
     /// A list of columns for each sink.
     Text,
     /// One array with an object for each pipeline.
@@ -107,7 +107,7 @@ pub enum LineageFormat {
 
 /// A diagram format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum GraphFormat {
+pub(crate) enum GraphFormat {
     /// Graphviz.
     Dot,
     /// Mermaid.
@@ -118,7 +118,7 @@ pub enum GraphFormat {
 
 /// The output format of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PlanFormat {
+pub(crate) enum PlanFormat {
     /// Text that shows what each step does to the columns.
     Text,
     /// Text that shows all schemas in full.
@@ -131,7 +131,7 @@ pub enum PlanFormat {
 
 impl PlanFormat {
     /// The machine-readable format, if this is one.
-    pub fn documents(self) -> Option<Format> {
+    pub(crate) fn documents(self) -> Option<Format> {
         match self {
             Self::Text | Self::Wide => None,
             Self::Json => Some(Format::Json),

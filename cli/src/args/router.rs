@@ -16,7 +16,7 @@ use super::store::{StoreSetting, parse_store_setting};
 
 /// `router`. An id that was not given is 0, and a store that was not given is empty.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct RouterArgs {
+pub(crate) struct RouterArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,

@@ -8,7 +8,7 @@ use super::{ClusterArgs, Format};
 
 /// `schema …`.
 #[derive(Debug, Subcommand)]
-pub enum SchemaCommand {
+pub(crate) enum SchemaCommand {
     /// Lists a cluster's schemas, or the versions of one.
     Ls {
         /// The schema whose versions are listed.

@@ -10,7 +10,7 @@ use crate::codes;
 
 /// A process's TLS identity and trusted CAs: give all three or none. `conveyorctl certs` creates them.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub struct TlsArgs {
+pub(crate) struct TlsArgs {
     /// Trusted CA certificates, PEM.
     #[arg(long, env = "TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
@@ -27,7 +27,7 @@ impl TlsArgs {
     ///
     /// # Errors
     /// `tls-incomplete` if only some are given, from whatever source. That must not silently disable TLS.
-    pub fn settings(&self) -> Result<Option<TlsSettings>> {
+    pub(crate) fn settings(&self) -> Result<Option<TlsSettings>> {
         match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
             (None, None, None) => Ok(None),
             (Some(ca), Some(cert), Some(key)) => {

@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 
 /// The source of settings that neither a flag nor the environment gives.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub struct SettingsFile {
+pub(crate) struct SettingsFile {
     /// YAML settings file, with the flags' names in camel case. Flags override the environment, which
     /// overrides the file.
     #[arg(long, env = "CONVEYOR_CONFIG", value_name = "FILE")]

@@ -18,7 +18,7 @@ use super::store::{StoreSetting, parse_store_setting};
 
 /// `sidecar`. An id or a store that was not given is empty.
 #[derive(Debug, ClapArgs)]
-pub struct SidecarArgs {
+pub(crate) struct SidecarArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
@@ -86,11 +86,11 @@ pub struct SidecarArgs {
 }
 
 /// A range of ports, or none. The alias keeps clap from treating the option as optional.
-pub type Ports = Option<RangeInclusive<u16>>;
+pub(crate) type Ports = Option<RangeInclusive<u16>>;
 
 impl SidecarArgs {
     /// Labels by key; the last value of a key wins.
-    pub fn labels(&self) -> BTreeMap<String, String> {
+    pub(crate) fn labels(&self) -> BTreeMap<String, String> {
         self.labels.iter().cloned().collect()
     }
 }

@@ -13,7 +13,7 @@ use crate::codes;
 
 /// One setting, `KEY=VALUE`.
 #[derive(Debug, Clone)]
-pub struct StoreSetting {
+pub(crate) struct StoreSetting {
     key: &'static str,
     value: Value,
 }
@@ -52,7 +52,7 @@ pub(super) fn parse_store_setting(text: &str) -> Result<StoreSetting, String> {
 ///
 /// # Errors
 /// `bad-secret` for a key given as a literal instead of a variable or file name.
-pub fn place(location: String, settings: &[StoreSetting]) -> Result<StoreLocation, Error> {
+pub(crate) fn place(location: String, settings: &[StoreSetting]) -> Result<StoreLocation, Error> {
     if let Some(secret) = settings.iter().find(|s| s.value.is_null()) {
         let key = secret.key;
         let message = format!("the store setting `{key}` is not a reference to a secret");

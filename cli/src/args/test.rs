@@ -8,7 +8,7 @@ use super::Format;
 
 /// `test`.
 #[derive(Debug, ClapArgs)]
-pub struct TestArgs {
+pub(crate) struct TestArgs {
     /// Files or folders with the Tests and their pipelines, or `-` for standard input.
     #[arg(value_name = "MANIFEST", required_unless_present = "file")]
     pub named: Vec<PathBuf>,

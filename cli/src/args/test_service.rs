@@ -9,7 +9,7 @@ use super::{Format, parse_duration};
 
 /// `test-service`.
 #[derive(Debug, ClapArgs)]
-pub struct TestServiceArgs {
+pub(crate) struct TestServiceArgs {
     /// `host:port` of the running service.
     #[arg(value_name = "ADDR")]
     pub address: String,

@@ -6,13 +6,12 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conveyor_api::Target;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::args::{ClusterArgs, DataDir};
 use crate::codes;
-
-pub use conveyor_api::Target;
 
 /// The REST port of a router that was started without settings.
 const LOCAL_PORT: u16 = 8080;
@@ -22,7 +21,7 @@ const LOCAL_WITHIN: Duration = Duration::from_secs(2);
 /// A user's contexts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Contexts {
+pub(crate) struct Contexts {
     /// The context used if none is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
@@ -50,7 +49,7 @@ impl Contexts {
     ///
     /// # Errors
     /// If the lock file cannot be created.
-    pub fn lock() -> Result<std::fs::File> {
+    pub(crate) fn lock() -> Result<std::fs::File> {
         let path = path()?;
         let lock = || {
             if let Some(folder) = path.parent() {
@@ -67,7 +66,7 @@ impl Contexts {
     ///
     /// # Errors
     /// If it cannot be read, or holds something else.
-    pub fn load() -> Result<Self> {
+    pub(crate) fn load() -> Result<Self> {
         let path = path()?;
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -82,7 +81,7 @@ impl Contexts {
     }
 
     /// Replaces the file atomically, accessible only to its owner.
-    pub fn save(&self) -> Result<()> {
+    pub(crate) fn save(&self) -> Result<()> {
         use std::os::unix::fs::OpenOptionsExt as _;
         let path = path()?;
         let text = serde_json::to_string_pretty(self).map_err(|e| {
@@ -113,12 +112,12 @@ fn unusable(path: &Path, how: &str) -> Error {
 }
 
 /// Whether a flag names the cluster.
-pub fn is_named(args: &ClusterArgs) -> bool {
+pub(crate) fn is_named(args: &ClusterArgs) -> bool {
     args.flags.has("context") || args.flags.has("endpoint")
 }
 
 /// The selected cluster; `None` if flags name a data directory but no cluster, even with a default cluster.
-pub fn target_unless(data: &DataDir, args: &ClusterArgs) -> Result<Option<Target>> {
+pub(crate) fn target_unless(data: &DataDir, args: &ClusterArgs) -> Result<Option<Target>> {
     if data.flags.has("data_dir") && !is_named(args) { Ok(None) } else { target(args) }
 }
 
@@ -129,7 +128,7 @@ pub fn target_unless(data: &DataDir, args: &ClusterArgs) -> Result<Option<Target
 ///
 /// # Errors
 /// If the named context does not exist, or the file cannot be read.
-pub fn target(args: &ClusterArgs) -> Result<Option<Target>> {
+pub(crate) fn target(args: &ClusterArgs) -> Result<Option<Target>> {
     let flagged = args.flags.has("context") && !args.flags.has("endpoint");
     if !flagged && !args.endpoint.is_empty() {
         let (ca, token_file) = (args.ca.clone(), args.token_file.clone());
@@ -146,12 +145,12 @@ pub fn target(args: &ClusterArgs) -> Result<Option<Target>> {
 }
 
 /// The router that runs on this machine without settings, if there is one. It is for commands that were given no cluster.
-pub fn local() -> Option<Target> {
+pub(crate) fn local() -> Option<Target> {
     router_at(SocketAddr::from((Ipv4Addr::LOCALHOST, LOCAL_PORT)))
 }
 
 /// Like [`local`], for commands that also read a data directory: only if none is given and the usual one has no log.
-pub fn local_unless(data: &DataDir) -> Option<Target> {
+pub(crate) fn local_unless(data: &DataDir) -> Option<Target> {
     let is_given = data.flags.has("data_dir") || data.data_dir != Path::new(DataDir::USUAL);
     if is_given || has_log(&data.data_dir) { None } else { local() }
 }

@@ -10,6 +10,7 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use arrow::util::display::array_value_to_string;
 use conveyor_api::repair::ExportFormat;
+use conveyor_control::letters::lines::Lines;
 use conveyor_control::letters::{self, Condition, FieldDecoder, LetterLocation, Purge};
 use conveyor_control::replay::{Repair, SqlCorrection};
 use conveyor_model::connector::Registry;
@@ -22,7 +23,6 @@ use futures::StreamExt;
 
 use crate::args::{DataDir, DlqArgs, DlqCommand, Format, Global, Lives};
 use crate::codes;
-use crate::letters::lines::Lines;
 use crate::letters::{PassedOver, places_with};
 use crate::manifests::Failure;
 use crate::node::Node;

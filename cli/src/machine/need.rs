@@ -16,7 +16,7 @@ const SOURCE: u64 = 8 << 20;
 const TASK: u64 = 2 << 20;
 
 /// Bytes that a plan's tasks may hold at once, excluding data-dependent lookup tables and `dedupe` keys.
-pub fn need(plan: &Plan, registry: &Registry) -> u64 {
+pub(crate) fn need(plan: &Plan, registry: &Registry) -> u64 {
     let nodes = plan.nodes.iter().map(|node| {
         let input = if matches!(node.input, NodeInput::Source(_)) { SOURCE } else { 0 };
         let output = held(&node.output, registry).bytes;
@@ -37,7 +37,7 @@ fn held(output: &NodeOutput, registry: &Registry) -> Held {
 }
 
 /// Warns if the plans together may need more memory than is available, and says how to reduce it.
-pub fn warning<'a>(
+pub(crate) fn warning<'a>(
     plans: impl IntoIterator<Item = &'a Plan>,
     registry: &Registry,
     machine: &Machine,

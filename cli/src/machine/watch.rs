@@ -33,7 +33,7 @@ const SPARING: [(&str, &str); 4] = [
 
 /// Re-executes the program with frugal allocator settings, which are read before `main`, if its address space
 /// or data is limited. Otherwise the allocators reserve over 1 GiB that is never used.
-pub fn spare(machine: &Machine) {
+pub(crate) fn spare(machine: &Machine) {
     use std::os::unix::process::CommandExt as _;
     let limited = [("address space", "ulimit -v"), ("data size", "ulimit -d")];
     let limited = limited.iter().any(|(name, by)| machine.limit(name, by).is_some());
@@ -58,7 +58,7 @@ struct WatchedLimit {
 }
 
 /// Starts monitoring this process's memory, if it is limited.
-pub fn watch(machine: &Machine) {
+pub(crate) fn watch(machine: &Machine) {
     let limit = |counts, bound: Option<Bound>, left| bound.map(|bound| WatchedLimit { counts, bound, left });
     let group = machine.group_memory();
     let little = group.as_ref().map_or(0, |bound| bound.bytes / 64);
@@ -113,7 +113,7 @@ fn out_of_memory(used: u64, bound: &Bound) -> Error {
 ///
 /// # Errors
 /// `threads-short`, with the number available.
-pub fn check_threads(machine: &Machine, tasks: usize) -> Result<()> {
+pub(crate) fn check_threads(machine: &Machine, tasks: usize) -> Result<()> {
     let count = tasks + FEW;
     let gate = Arc::new(Mutex::new(()));
     let closed = gate.lock();
@@ -134,7 +134,7 @@ pub fn check_threads(machine: &Machine, tasks: usize) -> Result<()> {
 }
 
 /// The error for a thread that the system does not start.
-pub fn no_thread(machine: &Machine, cause: &str, there: usize, needed: usize) -> Error {
+pub(crate) fn no_thread(machine: &Machine, cause: &str, there: usize, needed: usize) -> Error {
     let limits = [
         machine
             .limit("processes", "ulimit -u")

@@ -19,7 +19,7 @@ const TABLE: u64 = 8 << 20;
 const ROW: u64 = 400;
 
 /// A writer for rows in one of the output formats.
-pub struct Rows {
+pub(crate) struct Rows {
     format: Format,
     /// Whether anything has been written.
     begun: bool,
@@ -30,7 +30,7 @@ pub struct Rows {
 
 impl Rows {
     /// Creates it without writing anything.
-    pub fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         Self { format, begun: false, held: Vec::new(), bytes: 0 }
     }
 
@@ -38,7 +38,7 @@ impl Rows {
     ///
     /// # Errors
     /// If a column cannot be shown or standard output cannot be written.
-    pub fn write(&mut self, batch: &RecordBatch) -> Result<()> {
+    pub(crate) fn write(&mut self, batch: &RecordBatch) -> Result<()> {
         for from in (0..batch.num_rows()).step_by(AT_ONCE) {
             let part = batch.slice(from, AT_ONCE.min(batch.num_rows() - from));
             match self.format {
@@ -56,7 +56,7 @@ impl Rows {
     }
 
     /// Writes what is left; `empty` supplies the columns for a result without rows.
-    pub fn finish(mut self, empty: RecordBatch) -> Result<()> {
+    pub(crate) fn finish(mut self, empty: RecordBatch) -> Result<()> {
         match (self.format, self.begun) {
             (Format::Text, begun) => {
                 if !begun && self.held.is_empty() {

@@ -18,7 +18,7 @@ struct Row {
 
 /// A Markdown table with a row per setting: flag, variable, settings file key, commands, default and
 /// description.
-pub fn table() -> String {
+pub(super) fn table() -> String {
     let mut text =
         String::from("| flag | variable | in the file | of | default | what |\n|---|---|---|---|---|---|\n");
     for row in rows() {

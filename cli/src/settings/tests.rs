@@ -2,6 +2,7 @@
 
 use clap::CommandFactory as _;
 
+use super::table::table;
 use super::*;
 
 fn file(text: &str) -> (tempfile::TempDir, String) {

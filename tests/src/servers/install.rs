@@ -17,7 +17,7 @@ pub fn go(package: &str, version: &str) -> Result<PathBuf> {
     let name = package.rsplit('/').next().unwrap_or(package);
     let folder = once(&format!("go-{name}-{version}"), |folder| {
         let target = format!("{package}@{version}");
-        succeed(Command::new("go").args(["install", &target]).env("GOBIN", folder).env_remove("GOFLAGS"))
+        succeed(Command::new("go").args(["install", &target]).env("GOBIN", folder))
             .with_context(|| {
                 format!("the tests run against {name} and build it once: they need `go`, and its module proxy the first time")
             })

@@ -33,13 +33,11 @@ use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 pub(crate) use self::backup::BackupCommand;
 pub(crate) use self::cluster::{
     ActArgs, ApiArgs, ApplyArgs, ClusterArgs, ClusterCommand, ContextCommand, DeleteArgs, LogsArgs,
-    MembershipArgs, OnePipelineArgs, OptionalFiles, PhaseArgs, RollbackArgs, TapArgs, TopArgs, is_manifest,
-    pipeline_id,
+    OnePipelineArgs, OptionalFiles, PhaseArgs, RollbackArgs, TapArgs, TopArgs, is_manifest, pipeline_id,
 };
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, Lives};
 pub(crate) use self::files::{Files, Values};
 pub(crate) use self::flags::Flags;
-pub(crate) use self::http::HttpArgs;
 pub(crate) use self::new::{Language, NewArgs};
 pub(crate) use self::plan::{
     DoctorArgs, GraphArgs, GraphFormat, LineageArgs, LineageFormat, PlanArgs, PlanFormat, ValidateArgs,
@@ -49,7 +47,7 @@ use self::savepoint::{OffsetsArgs, SavepointCommand};
 pub(crate) use self::schema::SchemaCommand;
 pub(crate) use self::security::TlsArgs;
 pub(crate) use self::settings::SettingsFile;
-pub(crate) use self::sidecar::{Ports, SidecarArgs};
+pub(crate) use self::sidecar::SidecarArgs;
 pub(crate) use self::sql::SqlArgs;
 use self::store::parse_store_setting;
 pub(crate) use self::store::{StoreSetting, place};

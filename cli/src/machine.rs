@@ -5,7 +5,7 @@ mod watch;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use self::need::{need, warning};
+pub(crate) use self::need::warning;
 pub(crate) use self::watch::{check_threads, no_thread, spare, watch};
 
 /// Lets a test substitute its own `proc` and `sys`.

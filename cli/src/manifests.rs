@@ -198,15 +198,6 @@ pub(crate) struct Checked {
     pub unused: Vec<Diagnostic>,
 }
 
-/// Reads and checks manifests that are to be sent to a cluster.
-///
-/// # Errors
-/// All errors in all documents, or the first file that cannot be read.
-pub(crate) fn checked(files: &Files, registry: &Registry) -> Result<Checked, Failure> {
-    let (checked, _) = with_objects(files, registry)?;
-    if checked.pipelines.is_empty() { Err(no_pipeline()) } else { Ok(checked) }
-}
-
 /// The documents of the kind Schema.
 pub(crate) fn schemas(files: &[PathBuf], registry: &Registry) -> Result<Vec<Draft>, Failure> {
     let mut parsed = conveyor_planner::parse_partial(&read_documents(files)?, registry);
@@ -224,7 +215,7 @@ const SCHEMA: &str = "Schema";
 /// The Sources, Transforms, Lookups, Sinks and Schemas of manifests.
 pub(crate) type ObjectTexts = BTreeMap<ObjectKey, ManifestText>;
 
-/// Like [`checked`], but also returns the objects unless a pipeline is selected by name, and accepts manifests with only objects.
+/// Reads and checks manifests that are to be sent to a cluster. Also returns their objects, unless a pipeline is selected by name.
 pub(crate) fn with_objects(files: &Files, registry: &Registry) -> Result<(Checked, ObjectTexts), Failure> {
     objects_of(&read_with_values(files, registry)?, files, registry)
 }

@@ -19,19 +19,10 @@ use crate::codes;
 /// Gives the current counters of the pipelines.
 type Pipelines = Arc<dyn Fn() -> Vec<(PipelineId, Arc<Metrics>)> + Send + Sync>;
 
-/// Binds the address and serves `/metrics` and `/healthz` until the process ends.
+/// Binds the address and serves `/metrics` and `/healthz` until the process ends. Returns the address that was bound.
 ///
 /// # Errors
 /// `BadInput` for an address outside loopback without `--insecure`, or one that cannot be bound.
-pub(crate) async fn start(
-    address: SocketAddr,
-    insecure: bool,
-    pipelines: Vec<(PipelineId, Arc<Metrics>)>,
-) -> Result<()> {
-    serve(address, insecure, Arc::new(move || pipelines.clone())).await.map(drop)
-}
-
-/// Like [`start`], for pipelines that may restart. Returns the address that was bound.
 pub(crate) async fn serve(address: SocketAddr, insecure: bool, pipelines: Pipelines) -> Result<SocketAddr> {
     if !address.ip().is_loopback() && !insecure {
         return Err(Error::bad_input(

@@ -16,7 +16,7 @@ const SOURCE: u64 = 8 << 20;
 const TASK: u64 = 2 << 20;
 
 /// Bytes that a plan's tasks may hold at once, excluding data-dependent lookup tables and `dedupe` keys.
-pub(crate) fn need(plan: &Plan, registry: &Registry) -> u64 {
+fn need(plan: &Plan, registry: &Registry) -> u64 {
     let nodes = plan.nodes.iter().map(|node| {
         let input = if matches!(node.input, NodeInput::Source(_)) { SOURCE } else { 0 };
         let output = held(&node.output, registry).bytes;

@@ -1,13 +1,12 @@
 //! The command line.
 
-pub(crate) mod added;
 mod backup;
 mod cluster;
 pub(crate) mod dlq;
 pub(crate) mod embedding;
 mod files;
 mod flags;
-pub mod help;
+pub(crate) mod help;
 mod http;
 mod new;
 pub(crate) mod objects;
@@ -18,10 +17,12 @@ mod schema;
 mod security;
 mod settings;
 mod sidecar;
+mod sql;
 mod store;
 mod test;
 mod test_service;
 pub(crate) mod trash;
+mod verify;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -29,34 +30,36 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 
-pub use self::backup::BackupCommand;
-pub use self::cluster::{
+pub(crate) use self::backup::BackupCommand;
+pub(crate) use self::cluster::{
     ActArgs, ApiArgs, ApplyArgs, ClusterArgs, ClusterCommand, ContextCommand, DeleteArgs, LogsArgs,
-    MembershipArgs, OnePipelineArgs, OptionalFiles, PhaseArgs, RollbackArgs, TapArgs, TopArgs, is_manifest,
-    pipeline_id,
+    OnePipelineArgs, OptionalFiles, PhaseArgs, RollbackArgs, TapArgs, TopArgs, is_manifest, pipeline_id,
 };
-pub use self::dlq::{DlqArgs, DlqCommand, Lives};
-pub use self::files::{Files, Values};
-pub use self::flags::Flags;
-pub use self::http::HttpArgs;
-pub use self::new::{Language, NewArgs};
-pub use self::plan::{
+pub(crate) use self::dlq::{DlqArgs, DlqCommand, Lives};
+pub(crate) use self::files::{Files, Values};
+pub(crate) use self::flags::Flags;
+pub(crate) use self::new::{Language, NewArgs};
+pub(crate) use self::plan::{
     DoctorArgs, GraphArgs, GraphFormat, LineageArgs, LineageFormat, PlanArgs, PlanFormat, ValidateArgs,
 };
-pub use self::router::RouterArgs;
-pub use self::schema::SchemaCommand;
-pub use self::security::TlsArgs;
-pub use self::settings::SettingsFile;
-pub use self::sidecar::{Ports, SidecarArgs};
+pub(crate) use self::router::RouterArgs;
+use self::savepoint::{OffsetsArgs, SavepointCommand};
+pub(crate) use self::schema::SchemaCommand;
+pub(crate) use self::security::TlsArgs;
+pub(crate) use self::settings::SettingsFile;
+pub(crate) use self::sidecar::SidecarArgs;
+pub(crate) use self::sql::SqlArgs;
 use self::store::parse_store_setting;
-pub use self::store::{StoreSetting, place};
-pub use self::test::TestArgs;
-pub use self::test_service::TestServiceArgs;
+pub(crate) use self::store::{StoreSetting, place};
+pub(crate) use self::test::TestArgs;
+pub(crate) use self::test_service::TestServiceArgs;
+use self::trash::TrashCommand;
+pub(crate) use self::verify::{CutoverArgs, VerifyArgs};
 
 /// Moves rows between files, object stores, Kafka, databases, Iceberg, queues and HTTP, and keeps the rows that fail.
 #[derive(Debug, Parser)]
 #[command(name = "conveyorctl", version)]
-pub struct Args {
+pub(crate) struct Args {
     /// Options for all commands.
     #[command(flatten)]
     pub global: Global,
@@ -67,7 +70,7 @@ pub struct Args {
 
 /// Options for all commands.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct Global {
+pub(crate) struct Global {
     /// Logs more on standard error (-v: info, -vv: debug). To filter the log, set `CONVEYOR_LOG` or `RUST_LOG`.
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
@@ -84,7 +87,7 @@ pub struct Global {
 
 /// Where this process keeps its log, manifests and state.
 #[derive(Debug, Clone, ClapArgs)]
-pub struct DataDir {
+pub(crate) struct DataDir {
     /// The options that were given as flags.
     #[command(flatten)]
     pub flags: Flags,
@@ -102,12 +105,12 @@ pub struct DataDir {
 
 impl DataDir {
     /// The default directory.
-    pub const USUAL: &str = ".conveyor";
+    pub(crate) const USUAL: &str = ".conveyor";
 }
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Writes a folder with a small example pipeline and its data, or with a service.
     New(NewArgs),
     /// Runs pipelines in this process until they end, or until you press Ctrl-C.
@@ -126,7 +129,7 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Verifies a copied database, and prepares it for writes.
     #[command(override_usage = "conveyorctl cutover <MANIFEST>... [OPTIONS]")]
-    Cutover(Files),
+    Cutover(CutoverArgs),
     /// Checks that a running service follows Conveyor's service protocol.
     TestService(TestServiceArgs),
     /// Draws a pipeline.
@@ -197,6 +200,25 @@ pub enum Command {
     },
     /// Runs a sidecar: a process that moves a cluster's rows.
     Sidecar(SidecarArgs),
+    /// Runs SQL over files, and prints a table on a terminal or CSV in a pipe.
+    Sql(SqlArgs),
+    /// Compares copied tables and results with their source, and names the keys that differ.
+    #[command(override_usage = "conveyorctl verify <MANIFEST>... [OPTIONS]")]
+    Verify(VerifyArgs),
+    /// Prints the manifest for a pipeline file of Conduit or flow-pipe.
+    Import {
+        /// The file, a folder of such files, or `-` for standard input.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Creates, lists and deletes checkpoints to which a pipeline can return.
+    #[command(subcommand, arg_required_else_help = false)]
+    Savepoint(SavepointCommand),
+    /// Sets the Kafka offsets of a stopped pipeline, after a preview.
+    Offsets(OffsetsArgs),
+    /// Lists, restores and purges the output that rebuilds, resets and rollbacks have removed.
+    #[command(subcommand, arg_required_else_help = false)]
+    Trash(TrashCommand),
     /// Writes manual pages, one for each command.
     #[command(hide = true)]
     Man {
@@ -211,7 +233,7 @@ pub enum Command {
 
 /// `run`.
 #[derive(Debug, ClapArgs)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// Settings file.
     #[command(flatten)]
     pub file: SettingsFile,
@@ -275,7 +297,7 @@ pub struct RunArgs {
 
 /// `get`.
 #[derive(Debug, ClapArgs)]
-pub struct GetArgs {
+pub(crate) struct GetArgs {
     /// A pipeline, `name` or `namespace/name`; or `pipelines`, `sources`, `transforms`, `lookups`, `sinks`, `services` or the stored
     /// `objects`, optionally followed by a name.
     #[arg(value_name = "KIND|PIPELINE", num_args = 0..=2)]
@@ -303,7 +325,7 @@ pub struct GetArgs {
 
 /// Kinds of things that `get` lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Listed {
+pub(crate) enum Listed {
     /// Pipelines.
     Pipelines,
     /// The components of pipelines.
@@ -316,7 +338,7 @@ pub enum Listed {
 
 impl GetArgs {
     /// What to list, also accepting the names that other tools use.
-    pub fn kind(&self) -> Option<Listed> {
+    pub(crate) fn kind(&self) -> Option<Listed> {
         use conveyor_api::views::ObjectKind as Kind;
         Some(match self.what.first()?.as_str() {
             "pipelines" | "pipeline" => Listed::Pipelines,
@@ -331,13 +353,13 @@ impl GetArgs {
     }
 
     /// The requested name.
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         let at = usize::from(self.kind().is_some());
         self.what.get(at).map(String::as_str)
     }
 
     /// Whether this pipeline is selected.
-    pub fn means(&self, id: &conveyor_model::PipelineId) -> bool {
+    pub(crate) fn means(&self, id: &conveyor_model::PipelineId) -> bool {
         match (self.one(), &self.namespace) {
             (Some(one), _) => one == *id,
             (None, namespace) => namespace.as_ref().is_none_or(|namespace| *namespace == id.namespace),
@@ -345,7 +367,7 @@ impl GetArgs {
     }
 
     /// The selected pipeline, if one is named.
-    pub fn one(&self) -> Option<conveyor_model::PipelineId> {
+    pub(crate) fn one(&self) -> Option<conveyor_model::PipelineId> {
         let namespace = self.namespace.as_deref().unwrap_or(NAMESPACE);
         self.name().map(|name| pipeline_id(name, namespace))
     }
@@ -353,7 +375,7 @@ impl GetArgs {
 
 /// `certs`.
 #[derive(Debug, ClapArgs)]
-pub struct CertsArgs {
+pub(crate) struct CertsArgs {
     /// The folder for `ca.crt`, `ca.key`, `router-1.crt`, `router-1.key` …, `tokens` and `admin.token` …
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
@@ -396,11 +418,11 @@ const RESET_HELP: &str = "Discards positions and state, and starts from the begi
     `--accept-state-loss`. `plan --reset` lists what would be removed";
 
 /// The default namespace.
-pub const NAMESPACE: &str = conveyor_compile::manifests::NAMESPACE;
+pub(crate) const NAMESPACE: &str = conveyor_compile::manifests::NAMESPACE;
 
 /// Format of standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Human-readable text.
     Text,
     /// One JSON document, in a stable format.
@@ -466,6 +488,35 @@ mod tests {
         assert_eq!(get(&["sources", "--all-namespaces"]), (true, None));
         assert_eq!(get(&["pipelines", "a/b"]), (true, Some("a/b".into())));
         assert_eq!(get(&["orders"]), (false, Some("default/orders".into())));
+    }
+
+    #[test]
+    fn a_rollback_names_either_a_version_or_a_savepoint() {
+        let target = |options: &str| {
+            let line = ["conveyorctl", "rollback", "orders"].into_iter().chain(options.split_whitespace());
+            match Args::try_parse_from(line).ok()?.command {
+                Command::Rollback(args) => Some((args.to, args.rewind.savepoint)),
+                _ => panic!("not a rollback"),
+            }
+        };
+        assert_eq!(target("--to 2 --reset"), Some((Some(2), None)));
+        assert_eq!(target("--savepoint a --accept-duplicates"), Some((None, Some("a".into()))));
+        for wrong in
+            ["", "--reset", "--to 2 --savepoint a", "--accept-duplicates", "--accept-duplicates --reset"]
+        {
+            assert_eq!(target(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn only_a_query_prints_dead_letters_as_csv() {
+        let parse = |line: &str| Args::try_parse_from(line.split(' ')).map(|args| args.command);
+        for (format, expected) in [("csv", (true, Format::Text)), ("json", (false, Format::Json))] {
+            let parsed = parse(&format!("conveyorctl dlq query SQL -o {format}"));
+            let Ok(Command::Dlq(DlqCommand::Query { csv, dlq, .. })) = parsed else { panic!("{parsed:?}") };
+            assert_eq!((csv.is_chosen, dlq.output), expected);
+        }
+        assert!(parse("conveyorctl dlq ls -o csv").is_err());
     }
 
     #[test]

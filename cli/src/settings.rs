@@ -3,6 +3,7 @@
 //! A setting is an option with an environment variable. A value from the settings file becomes the option's
 //! default, so that any other source overrides it, and every value goes through the option's own parser.
 
+#[cfg(test)]
 mod table;
 
 use std::ffi::OsString;
@@ -17,8 +18,6 @@ use crate::args::{Args, SchemaCommand, help};
 use crate::codes;
 use crate::manifests::Failure;
 use crate::output::{self, talk};
-
-pub use table::table;
 
 /// The commands that read a settings file.
 const VERBS: [&str; 3] = ["router", "sidecar", "run"];
@@ -39,11 +38,7 @@ enum EarlyExit {
 ///
 /// # Errors
 /// The exit code, also if help was requested.
-pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
-    parse_all(line.into_iter().collect()).map(|(args, _)| args)
-}
-
-pub(crate) fn parse_all(line: Vec<OsString>) -> Result<(Args, Embedding), u8> {
+pub(crate) fn parse(line: Vec<OsString>) -> Result<(Args, Embedding), u8> {
     resolve(&line).map_err(|refused| match refused {
         EarlyExit::Usage(mut error) => {
             help::suggest(&mut error, &line);

@@ -38,8 +38,6 @@ mod tests;
 pub use conveyor_objects::simulation;
 
 pub use backups::Backups;
-#[doc(hidden)]
-pub use conveyor_objects::StoreLocation as Place;
 pub use conveyor_objects::{EnvSecrets, StoreLocation, StoreOptions, set_temporary_folders};
 pub use conveyor_stored::plan::{from_json as plan_from_json, to_json as plan_to_json};
 pub use conveyor_stored::{edge_name as stored_edge_name, state_key as stored_state_key};

@@ -65,4 +65,5 @@ const FIRST_EDITION: &str = "remove `edition`. To keep a default of edition 1, a
   - `requireColumns: false` to a file source
   - `publish: checkpoint` to a file sink
   - `useColumnZone: false` to a ClickHouse sink
-  - `per: indexed-batch` to a `python` step";
+  - `per: indexed-batch` to a `python` step
+  In an EtlPipeline, write `sqlTimeZone` for `timeZone`";

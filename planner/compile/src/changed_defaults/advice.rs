@@ -46,7 +46,7 @@ impl Change {
             "timeZone",
             "UTC",
             "source",
-            "its SQL and windows would have the days of the source's time zone",
+            "its SQL and windows would have the days of the source's time zone (in an EtlPipeline, write `sqlTimeZone` for `timeZone`)",
         )
     }
 

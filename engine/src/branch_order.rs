@@ -14,7 +14,7 @@ use conveyor_model::edge::Inlet;
 use conveyor_model::plan::{Delivery, Node, Plan};
 use conveyor_model::relational::TABLE;
 use conveyor_model::step::Op;
-use conveyor_model::{NodeId, TaskId, level};
+use conveyor_model::{NodeId, TaskId};
 
 pub(crate) use self::held::{RowsToSort, Sorted};
 use self::number::BranchInlet;
@@ -39,9 +39,9 @@ pub(crate) struct BranchOrder {
 }
 
 impl BranchOrder {
-    pub(crate) fn of(plan: &Plan, registry: &Registry, level: u32) -> Self {
+    pub(crate) fn of(plan: &Plan, registry: &Registry) -> Self {
         let mut order = Self::default();
-        if level < level::SIXTH || plan.pipeline.is_replay() {
+        if plan.pipeline.is_replay() {
             return order;
         }
         // For each node, the number of branches that come from each source.

@@ -17,7 +17,7 @@ use conveyor_model::progress::FIRST_EPOCH_ROWS;
 use conveyor_model::rebuild::Corrections;
 use conveyor_model::step::Step;
 use conveyor_model::transform::RemoteStep;
-use conveyor_model::{Error, Result, TaskId, level};
+use conveyor_model::{Error, Result, TaskId};
 
 use crate::batch_size::BatchSizer;
 use crate::chain::Chain;
@@ -231,7 +231,6 @@ impl Builder<'_> {
                     .starting_small(self.shared.starts_small)
                     .at_least(self.shared.least_rows);
                 opened.set_batch_rows(batch_size.rows());
-                opened.set_level(self.part.level);
                 let turn = self.shared.source_order.turn_of(node.id, worker.metrics.waits().place());
                 Ok(Task::Source(Box::new(SourceTask {
                     worker,
@@ -301,8 +300,7 @@ impl Builder<'_> {
                 if self.plan().mode == Mode::Job { connector.first_epoch_rows() } else { FIRST_EPOCH_ROWS };
             connector.writes_at_commit_with(&sink.config, sink.delivery).then_some(rows)
         });
-        rows.min()
-            .filter(|_| self.part.level >= level::THIRD && !conveyor_model::rebuild::is_rebuild(self.plan()))
+        rows.min().filter(|_| !conveyor_model::rebuild::is_rebuild(self.plan()))
     }
 
     fn worker(
@@ -388,8 +386,7 @@ impl Builder<'_> {
         let mut facts =
             self.restored.continuation.adapt(&mut operators, node, self.part, registry, &context)?;
         let mut chain = Chain::new(operators);
-        let whole =
-            self.restored.empty.whole_result(self.plan(), node).filter(|_| self.part.level >= level::FIFTH);
+        let whole = self.restored.empty.whole_result(self.plan(), node);
         facts.extend(whole);
         chain.set_facts(facts, id.subtask);
         chain.corrector = self

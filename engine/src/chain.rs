@@ -318,11 +318,12 @@ impl Chain {
     }
 
     /// Snapshots the stateful steps, by step id. `in_parts` allows incremental snapshots where supported.
-    pub(crate) fn snapshot(&mut self, in_parts: bool) -> Vec<(String, State)> {
+    pub(crate) fn snapshot(&mut self) -> Vec<(String, State)> {
         let state = |link: &mut Link| {
             let _busy = link.meter.busy();
-            let changes = if in_parts { link.operator.changes() } else { None };
-            let state = changes
+            let state = link
+                .operator
+                .changes()
                 .map(Box::new)
                 .map(State::Changes)
                 .or_else(|| link.operator.snapshot().map(State::Whole))?;
@@ -438,7 +439,7 @@ mod tests {
         chain.push(Port::Main, numbers("s", "a", 0..6));
         block_on(chain.resume(&mut Flow::default())).unwrap();
         let states: Vec<_> = chain
-            .snapshot(true)
+            .snapshot()
             .into_iter()
             .map(|(step, state)| match state {
                 State::Whole(frozen) => (step, frozen.write().unwrap()),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use conveyor_epoch::inbox::{Cursor, PORTS, input_name, key};
 use conveyor_model::manifest::Manifest;
 use conveyor_model::state::StateStore;
-use conveyor_model::{Epoch, NodeId, Result, TaskId, level};
+use conveyor_model::{Epoch, NodeId, Result, TaskId};
 
 use crate::member::Portion;
 use crate::operator::StepInfo;
@@ -35,7 +35,7 @@ pub(crate) async fn restore(
     store: &dyn StateStore,
 ) -> Result<Vec<Inbox>> {
     let (plan, mut all) = (part.plan.as_ref(), Vec::new());
-    if part.level < level::FOURTH || plan.pipeline.is_replay() {
+    if plan.pipeline.is_replay() {
         return Ok(all);
     }
     let tasks = manifest.iter().flat_map(|manifest| &manifest.tasks);

@@ -15,7 +15,7 @@ use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_script;
 use conveyor_model::runs::{Input, LaterRuns, Output, Role, Roles, WriteMode, write_mode};
 use conveyor_model::step::Step;
-use conveyor_model::{Error, NodeId, Result, level};
+use conveyor_model::{Error, NodeId, Result};
 
 use self::kept::{AtEnd, Kept};
 use crate::codes;
@@ -131,9 +131,6 @@ impl Continuation {
     /// Fails if rows that were read can no longer get the right result.
     pub(crate) fn new(manifest: Option<&Manifest>, part: &Portion, registry: &Registry) -> Result<Self> {
         let plan = part.plan.as_ref();
-        if part.level < level::FOURTH {
-            return Ok(Self::default());
-        }
         let mut all =
             Self { roles: Roles::of(plan, registry), setting: LaterRuns::of(plan), ..Self::default() };
         let Some(manifest) = manifest else { return Ok(all) };

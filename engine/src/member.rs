@@ -376,7 +376,7 @@ impl Member {
             originals: Default::default(),
             joins: JoinSchedule::new(plan, |task| self.part.tasks.contains(&task)),
             source_order: Arc::new(SourceOrder::new(plan, self.part.committed.as_ref(), &self.components)),
-            branch_order: BranchOrder::of(plan, &self.components.registry, self.part.level),
+            branch_order: BranchOrder::of(plan, &self.components.registry),
         }
     }
 

@@ -19,7 +19,7 @@ use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
 use conveyor_model::state::StateStore;
 use conveyor_model::trash::Retention;
 use conveyor_model::waits::Waits;
-use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, level, planted};
+use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, planted};
 use futures::future::try_join_all;
 
 use self::ended_run::PlannedRun;
@@ -39,8 +39,6 @@ pub(crate) struct Publisher {
     dlq: Option<Arc<dyn DeadLetterQueue>>,
     incarnation: Incarnation,
     life: Life,
-    /// Dead-letter files may be compacted, because all processes can read compacted files.
-    joins: bool,
     /// The last epoch before the pipeline was reset.
     since: Epoch,
     /// Staged dead letters left by older incarnations have been deleted.
@@ -64,8 +62,6 @@ struct Target {
     /// The last epoch has left rows of a result in it.
     has_result: bool,
     last_result: LastResult,
-    /// Epochs that have a whole result are marked, which older cluster versions do not do.
-    checks_result: bool,
     /// The running plan has this target too. Otherwise nothing would write the rows again that a rollback removes.
     is_continued: bool,
 }
@@ -77,7 +73,7 @@ impl Target {
 
     /// Applies this sink's part of a committed epoch, with retries.
     async fn publish(&mut self, plan: &Plan, manifest: &Manifest) -> Result<()> {
-        if let Some(result) = result_epoch(plan, &self.node, manifest).filter(|_| self.checks_result) {
+        if let Some(result) = result_epoch(plan, &self.node, manifest) {
             // If the target does not answer, the commit reports that.
             if self.has_result
                 && !result.is_whole
@@ -223,7 +219,6 @@ impl Publisher {
                     Err(error) => tokio::time::sleep(backoff.after(error.at(&sink.name))?).await,
                 }
             };
-            committer.set_level(part.level);
             committer.set_waiting(waits.place());
             // An earlier plan's shorter retention must not purge what the running plan keeps.
             committer.set_trash_retention(Retention::of(&part.plan));
@@ -246,18 +241,15 @@ impl Publisher {
                 ledger: None,
                 has_result: false,
                 last_result,
-                checks_result: part.level >= level::FIFTH,
                 is_continued: part.plan.sinks().any(|(_, now)| registry.same_target(now, sink)),
             });
         }
         let (life, since) = (part.life.clone(), part.forgotten.unwrap_or(Epoch(0)));
-        let joins = part.level >= 2;
         Ok(Self {
             plan: plan.clone(),
             dlq,
             incarnation: part.incarnation,
             life,
-            joins,
             since,
             swept: false,
             sinks: targets,
@@ -405,7 +397,7 @@ impl Publisher {
             }
         }
         self.sweep(manifest).await;
-        if let Some(dlq) = self.dlq.as_ref().filter(|_| self.joins && !dead.is_empty())
+        if let Some(dlq) = self.dlq.as_ref().filter(|_| !dead.is_empty())
             && let Err(error) = dlq.join(&manifest.pipeline, self.since, epoch, &dead).await
         {
             tracing::warn!(%error, "dead-letter files could not be compacted; a later epoch will retry");

@@ -123,14 +123,7 @@ pub trait LookupConnector: Send + Sync {
 
     /// As [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
     fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
-        #[expect(deprecated, reason = "connectors may implement the old name")]
-        self.newer(config)
-    }
-
-    /// The old name of [`Self::settings_needing_upgrade`].
-    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
-    fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
-        Vec::new()
+        self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting).collect()
     }
 
     /// Tests the connection without side effects. Defaults to [`LookupConnector::discover`].

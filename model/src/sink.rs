@@ -348,14 +348,7 @@ pub trait SinkConnector: Send + Sync {
 
     /// As [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
     fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
-        #[expect(deprecated, reason = "connectors may implement the old name")]
-        self.newer(config)
-    }
-
-    /// The old name of [`Self::settings_needing_upgrade`].
-    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
-    fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
-        Vec::new()
+        self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting).collect()
     }
 
     /// Tests that the target exists or can be created, and is writable, leaving nothing behind. The default

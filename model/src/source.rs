@@ -212,10 +212,6 @@ pub trait Source: Send {
         None
     }
 
-    /// Sets the newest [format version](crate::level) that positions may use. Called once, before the first
-    /// read. If it is never called, use the first release's format.
-    fn set_level(&mut self, _newest: u32) {}
-
     /// Provides a handle for reporting waits on the external system within a call; the engine itself reports
     /// errors that it retries. Called once, before the first read.
     fn set_waiting(&mut self, _waiting: Waiting) {}

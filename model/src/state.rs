@@ -58,7 +58,7 @@ pub trait StateStore: Send + Sync {
         self.put(pipeline, incarnation, task, step, rows).await
     }
 
-    /// A reference that contains a small object itself, if that saves this store requests. From [`FIFTH`](crate::level::FIFTH) on.
+    /// A reference that contains a small object itself, if that saves this store requests.
     fn inline(&self, _bytes: &[u8]) -> Option<StateRef> {
         None
     }

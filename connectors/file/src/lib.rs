@@ -9,7 +9,6 @@ mod codes;
 mod commit;
 mod datasets;
 mod edit;
-mod first_release;
 mod lookup;
 mod probe;
 mod read;

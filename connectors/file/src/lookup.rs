@@ -116,8 +116,4 @@ impl TypedLookup for FileLookup {
     async fn load(&self, config: LookupConfig, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
         self.read(config.files, request).await.map_err(|e| e.at(&request.name))
     }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        crate::first_release::misread_by_readers(config)
-    }
 }

@@ -201,8 +201,4 @@ impl TypedSink for FileSinkConnector {
         };
         tried.await.map_err(|e| e.at(&request.name))
     }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        crate::first_release::misread_by_sink(config)
-    }
 }

@@ -267,8 +267,4 @@ impl TypedSource for FileSourceConnector {
             None => Ok(()),
         }
     }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        crate::first_release::misread_by_readers(config)
-    }
 }

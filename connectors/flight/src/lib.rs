@@ -42,14 +42,14 @@ pub struct Config {
     buffer_bytes: u64,
     /// When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time
     /// makes fewer files.
-    #[setting(shown_default = "100ms", since = 3)]
+    #[setting(shown_default = "100ms")]
     commit_delay: Option<Duration>,
     /// Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns.
-    #[setting(since = 4, purpose = OptionalColumns)]
+    #[setting(purpose = OptionalColumns)]
     optional: Option<Vec<String>>,
     /// Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is
     /// acknowledged and dropped whatever it holds.
-    #[setting(shown_default = "true", since = 4)]
+    #[setting(shown_default = "true")]
     compare_resends: Option<bool>,
 }
 

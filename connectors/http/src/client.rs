@@ -11,7 +11,7 @@ use bytes::Bytes;
 use conveyor_connector_sdk::oauth::TokenSource;
 use conveyor_model::connector::Probe;
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Error, Kind, Result, cause, level};
+use conveyor_model::{Error, Kind, Result, cause};
 use futures::FutureExt as _;
 use hyper::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Method, StatusCode};
@@ -74,8 +74,6 @@ pub(super) struct Client {
     gap: Duration,
     /// A user waits for the result, so requests are retried only briefly.
     is_planning: bool,
-    /// Off while release 0.2.0 may read the stored URLs: it would send their labels as they are.
-    conceals_headers: AtomicBool,
     /// Credentials and certificates worked once, so a later rejection means expiry, and they may be renewed.
     known: AtomicBool,
     /// The server, or `requestRate`, allows no request before this time.
@@ -88,7 +86,7 @@ impl Client {
     /// Fails with `BadInput` if a setting, a secret or a certificate cannot be used.
     pub(super) fn new(endpoint: Endpoint, bodies: Bodies) -> Result<Self> {
         endpoint.check()?;
-        let access = endpoint.access(false)?;
+        let access = endpoint.access()?;
         Ok(Self {
             http: Mutex::new(build(&endpoint, &access.url)?),
             shown: access.shown(&access.url),
@@ -97,7 +95,6 @@ impl Client {
             endpoint,
             bodies,
             is_planning: false,
-            conceals_headers: AtomicBool::new(false),
             known: AtomicBool::new(false),
             held_until: Mutex::new(Instant::now()),
             waits: Mutex::new((Waiting::unseen(), 0)),
@@ -113,13 +110,8 @@ impl Client {
         self.waits.lock().0 = waiting;
     }
 
-    /// Sets the newest format that stored URLs may use.
-    pub(super) fn set_level(&self, newest: u32) {
-        self.conceals_headers.store(newest >= level::THIRD, Relaxed);
-    }
-
     pub(super) fn access(&self) -> Result<Access> {
-        self.endpoint.access(self.conceals_headers.load(Relaxed))
+        self.endpoint.access()
     }
 
     /// Sends a request and reads its response off the runtime's threads. Retries while `read` returns `Unavailable`.

@@ -63,15 +63,14 @@ pub(super) struct Endpoint {
     /// `{column}`.
     url: PlainUrl,
     /// The URL as a secret, if any part of it is one. No part of it is shown or stored.
-    #[setting(name = "url", since = 3)]
+    #[setting(name = "url")]
     secret_url: Option<SecretRef>,
     /// Query parameters whose values are secrets, such as an API key. They are added to each request.
-    #[setting(default, since = 3)]
+    #[setting(default)]
     secret_query: BTreeMap<String, SecretRef>,
     /// Bearer token. Secrets are read again for each request.
     token: Option<SecretRef>,
     /// Gets bearer tokens for `url` with OAuth 2.0 client credentials.
-    #[setting(since = 3)]
     oauth: Option<OAuth>,
     /// User name for basic authentication at `url`.
     username: Option<String>,
@@ -99,7 +98,6 @@ pub(super) struct Endpoint {
     #[setting(default = "15m")]
     pub(super) retry_timeout: Duration,
     /// Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`.
-    #[setting(since = 3)]
     request_rate: Option<String>,
 }
 
@@ -219,9 +217,9 @@ impl Endpoint {
         }
     }
 
-    /// Reads the secrets. With `conceals_headers`, stored URLs hide the secrets of headers, too.
+    /// Reads the secrets.
     /// Fails with `BadInput` if a secret is missing or cannot be used in its place.
-    pub(super) fn access(&self, conceals_headers: bool) -> Result<Access> {
+    pub(super) fn access(&self) -> Result<Access> {
         let (template, mut hidden) = (self.template()?, Hidden::default());
         let url = self.parse_url(&template)?;
         let mut query = Vec::new();
@@ -232,8 +230,7 @@ impl Endpoint {
             query.push((name.clone(), value));
         }
         hide_url(&url, self.secret_url.is_some(), &mut hidden);
-        let headers =
-            self.all_headers(&url, |role, secret| hidden.add_secret(role, secret, conceals_headers))?;
+        let headers = self.all_headers(&url, |role, secret| hidden.add_secret(role, secret, true))?;
         let secret_name = self.secret_url.as_ref().map(|reference| match &reference.secret {
             SecretPlace::Env(name) | SecretPlace::File(name) => format!("the secret URL `{name}`"),
         });
@@ -451,7 +448,7 @@ mod tests {
         let keyed = endpoint("https://api.invalid/?sort=updated_at&X-Api-Key=k%2F1");
         assert!(keyed.warning().unwrap().contains("`secretQuery: {'X-Api-Key': {secret: {env: API_KEY}}}`"));
         assert_eq!(
-            keyed.access(false).unwrap().hidden.redact(b"k/1 cannot use updated_at in ?sort=updated_at", 99),
+            keyed.access().unwrap().hidden.redact(b"k/1 cannot use updated_at in ?sort=updated_at", 99),
             "*** cannot use updated_at in ?sort=***"
         );
         assert!(endpoint("https://hooks.slack.com/services/x").warning().unwrap().contains(AS_SECRET));

@@ -46,7 +46,7 @@ pub struct Config {
     /// How to find the next page, when the whole table is loaded.
     paging: Option<Paging>,
     /// Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss.
-    #[setting(default = false, since = 4)]
+    #[setting(default = false)]
     allow_partial: bool,
     #[setting(flatten)]
     endpoint: Endpoint,

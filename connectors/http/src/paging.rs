@@ -44,7 +44,6 @@ pub(super) struct Paging {
     #[setting(flatten)]
     from: Continuation,
     /// Where a JSON body has a flag that is `false` on the last page, written like `records`.
-    #[setting(since = 3)]
     more: Option<String>,
     /// The query parameter, or `/path` in `body`, for the token, page or offset. By default the value of `by`.
     param: Option<String>,
@@ -53,13 +52,12 @@ pub(super) struct Paging {
     first: Option<u64>,
     /// The field that identifies a record, written like `records`. A page that begins with the same ids as the one before is a repeat,
     /// even if other fields have changed.
-    #[setting(since = 3)]
     id: Option<String>,
     /// How many pages in a row may look like a repeat of the one before, with some fields changed, before that is an error.
-    #[setting(default = 1000, min = 1, since = 3)]
+    #[setting(default = 1000, min = 1)]
     max_similar_pages: u64,
     /// How many empty pages in a row may name a next page before that is an error.
-    #[setting(default = 1000, min = 1, since = 3)]
+    #[setting(default = 1000, min = 1)]
     max_empty_pages: u64,
     /// Whether a restart resumes at the saved page. Otherwise the interrupted poll starts over and delivers its rows twice.
     #[setting(default = true, only = Source)]

@@ -42,7 +42,7 @@ pub(super) struct Config {
     #[setting(flatten)]
     bodies: Bodies,
     /// With `url`: JSON to send with POST, such as a GraphQL query.
-    #[setting(operational, since = 3)]
+    #[setting(operational)]
     body: Option<String>,
     /// With `url`: pause between two polls.
     #[setting(default = "1m", operational)]
@@ -54,10 +54,10 @@ pub(super) struct Config {
     #[setting(operational, purpose = Incremental)]
     incremental: Option<Incremental>,
     /// With `url`: continues if the server reports unread pages or incomplete records.
-    #[setting(default = false, operational, since = 4)]
+    #[setting(default = false, operational)]
     allow_partial: bool,
     /// With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
-    #[setting(default = false, operational, since = 4)]
+    #[setting(default = false, operational)]
     pub(super) drop_unknown: bool,
     #[setting(flatten)]
     pub(super) endpoint: Endpoint,
@@ -380,10 +380,6 @@ impl Source for Poller {
         let offset = positions.get(SPLIT).and_then(|split| split.position.0["offset"].as_u64());
         self.committed = offset.unwrap_or(self.committed);
         Ok(())
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.api.client.set_level(newest);
     }
 
     fn positions(&self) -> Positions {

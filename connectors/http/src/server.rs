@@ -69,22 +69,19 @@ pub(super) struct Config {
     /// The bearer token that clients must send, or that is sent to `url`. It is read again for each request.
     token: Option<SecretRef>,
     /// With `listen`: the header whose whole value is `token`.
-    #[setting(since = 3)]
     token_header: Option<String>,
     /// With `listen`: the user and password that clients must send.
-    #[setting(since = 3)]
     basic_auth: Option<BasicAuth>,
     /// With `listen`: the HMAC signature that requests must have.
-    #[setting(since = 3)]
     signature: Option<Signature>,
     /// With `listen`: adds columns with request headers, as `{header: column}`.
-    #[setting(default, alters_rows, since = 3)]
+    #[setting(default, alters_rows)]
     header_columns: BTreeMap<String, String>,
     /// With `listen`: adds a column with the whole body.
-    #[setting(alters_rows, since = 3)]
+    #[setting(alters_rows)]
     body_column: Option<String>,
     /// With `listen`: also accepts URL-encoded forms.
-    #[setting(default = false, since = 3)]
+    #[setting(default = false)]
     forms: bool,
     /// Certificates for `https`. With `listen` and `caCert`, every client needs a certificate from these CAs.
     tls: Option<Tls>,
@@ -101,7 +98,6 @@ pub(super) struct Config {
     #[setting(shown_default = "Idempotency-Key")]
     idempotency_header: Option<String>,
     /// With `listen`: the field or path in the body that identifies a retried request.
-    #[setting(since = 3)]
     idempotency_field: Option<String>,
     /// With `listen`: how many of the latest idempotency keys are remembered. Each adds 22 bytes to a checkpoint.
     #[setting(default = 10_000, min = 1, max = 50_000)]
@@ -120,7 +116,7 @@ pub(super) struct Config {
     commit_timeout: Duration,
     /// With `listen`: how long a request waits for others to share its checkpoint, at most the checkpoint interval. A longer time
     /// makes fewer files.
-    #[setting(shown_default = "0s", since = 3)]
+    #[setting(shown_default = "0s")]
     commit_delay: Option<Duration>,
 }
 

@@ -82,10 +82,8 @@ pub struct Config {
     #[setting(default = "json")]
     format: Format,
     /// JSON around the body. The sink fills in `{rows}`.
-    #[setting(since = 3)]
     envelope: Option<String>,
     /// Writes to Elasticsearch's `_bulk`, and fills in each `_id` from `key`, or else from the row's id.
-    #[setting(since = 3)]
     bulk: Option<Bulk>,
     /// `Content-Encoding` of the bodies.
     #[setting(default = "none")]
@@ -117,7 +115,7 @@ pub struct Config {
     /// For servers whose 2xx response has an array with a result for each row, in row order.
     results: Option<Results>,
     /// Without `results` or `bulk`: counts any 2xx response as a success, even if its body seems to report a failure.
-    #[setting(default = false, since = 4)]
+    #[setting(default = false)]
     ignore_response_body: bool,
     #[setting(flatten)]
     endpoint: Endpoint,

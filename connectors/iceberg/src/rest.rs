@@ -30,12 +30,12 @@ pub(crate) type Properties = BTreeMap<String, String>;
 #[derive(Clone, Settings)]
 pub(crate) struct Endpoint {
     /// A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`.
-    #[setting(kind = Path, since = 5)]
+    #[setting(kind = Path)]
     pub(crate) path: Option<String>,
     /// The address of a REST catalog, without `/v1`.
     url: Option<String>,
     /// Headers of each request, such as `Polaris-Realm` or `x-goog-user-project`.
-    #[setting(default, since = 5)]
+    #[setting(default)]
     headers: BTreeMap<String, String>,
     /// The warehouse, if the catalog has several.
     warehouse: Option<String>,

@@ -44,16 +44,13 @@ pub(super) struct Sasl {
     /// The password, or the token for `OAUTHBEARER`. It is read again for each connection.
     pub(super) password: Option<SecretRef>,
     /// `OAUTHBEARER`: fetches and renews tokens.
-    #[setting(since = 3)]
     pub(super) oauth: Option<OAuth>,
     /// `OAUTHBEARER`: SASL extensions, such as `logicalCluster`.
-    #[setting(default, since = 3)]
+    #[setting(default)]
     pub(super) extensions: BTreeMap<String, String>,
     /// `AWS_MSK_IAM`: the region, if the brokers' names lack it.
-    #[setting(since = 3)]
     region: Option<String>,
     /// `AWS_MSK_IAM`: a role to assume with the process's credentials.
-    #[setting(since = 4)]
     pub(super) role_arn: Option<String>,
 }
 
@@ -108,7 +105,7 @@ pub(super) enum Mechanism {
     ScramSha512,
     #[setting(name = "OAUTHBEARER")]
     Bearer,
-    #[setting(name = "AWS_MSK_IAM", since = 3)]
+    #[setting(name = "AWS_MSK_IAM")]
     MskIam,
 }
 

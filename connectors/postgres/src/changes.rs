@@ -101,13 +101,13 @@ pub(super) struct Settings {
     /// those that it names, and may name any table without this setting.
     pub(super) tables: Vec<String>,
     /// Tables or patterns to leave out.
-    #[setting(default, since = 3)]
+    #[setting(default)]
     exclude: Vec<String>,
     /// Each table keeps its own columns, for a sink with `{_table}`. A pattern implies it.
-    #[setting(default = false, alters_rows, since = 3)]
+    #[setting(default = false, alters_rows)]
     separate_tables: bool,
     /// With separate tables: columns to read as strings, as `schema.table.column` or patterns.
-    #[setting(default, alters_rows, since = 3)]
+    #[setting(default, alters_rows)]
     string_columns: Vec<String>,
     /// With `mode: changes`: first reads the existing rows of each table, as inserts.
     #[setting(default = true)]
@@ -129,7 +129,7 @@ pub(super) struct Settings {
     heartbeat: Duration,
     /// With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a
     /// separate table is then copied again, and a source with merged columns stops.
-    #[setting(default = false, since = 4)]
+    #[setting(default = false)]
     ignore_unsent_changes: bool,
 }
 
@@ -265,8 +265,6 @@ struct Session<'a> {
     many: Option<Many>,
     /// `None` unless `table` steps hold all rows.
     reload: Option<Reload>,
-    /// As [`Feed::has_phases`].
-    has_phases: bool,
     /// A sink applies the changes to a table.
     is_applied: bool,
     /// The end of the WAL just before `tables` were read from the catalog.
@@ -283,7 +281,7 @@ impl Session<'_> {
     /// Whether a table with merged columns is sent again, as updates, when `ALTER TABLE` has written values.
     fn refreshes(&self) -> bool {
         let Settings { snapshot, ignore_unsent_changes, .. } = *self.settings;
-        self.is_merged() && self.is_applied && self.has_phases && snapshot && !ignore_unsent_changes
+        self.is_merged() && self.is_applied && snapshot && !ignore_unsent_changes
     }
 
     /// Whether it stops at a change that would need a new snapshot.

@@ -59,7 +59,7 @@ pub(super) struct Settings {
     #[setting(purpose = Address)]
     url: PlainUrl,
     /// The connection string as a secret. It may contain the password, and is read again for each connection.
-    #[setting(name = "url", since = 3, purpose = Address)]
+    #[setting(name = "url", purpose = Address)]
     secret_url: Option<SecretRef>,
     /// The user's password. It is read again for each connection.
     password: Option<SecretRef>,
@@ -67,7 +67,7 @@ pub(super) struct Settings {
     tls: Option<Tls>,
     /// Requires TLS and verifies the certificate and host name if the server is on another machine or `tls` is given, even with
     /// `sslmode` `prefer` or `require`. With `false`, these modes verify as little as in libpq.
-    #[setting(default = true, since = 3)]
+    #[setting(default = true)]
     always_verify: bool,
     /// How long to wait for one response from the server.
     #[setting(default = "10m")]

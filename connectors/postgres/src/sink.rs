@@ -78,7 +78,7 @@ pub struct Config {
     #[setting(default = "append")]
     mode: WriteMode,
     /// Makes the job a rebuild that replaces all rows of the table in one transaction, also those of other writers.
-    #[setting(operational, since = 5)]
+    #[setting(operational)]
     existing: Option<Existing>,
     /// The columns of a unique index. By default the table's primary key. They become the primary key of a created table.
     /// The result of a query needs none, but each commit then scans the table.
@@ -91,17 +91,17 @@ pub struct Config {
     #[setting(default = true, operational)]
     create: bool,
     /// With `mode: changes`: adds new columns to a table that the sink has created with this setting. Its earlier rows get null there.
-    #[setting(default = false, operational, since = 6)]
+    #[setting(default = false, operational)]
     add_columns: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`.
     #[setting(operational)]
     ledger: Option<String>,
     /// Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of
     /// stopping the pipeline.
-    #[setting(default = false, operational, since = 4)]
+    #[setting(default = false, operational)]
     set_aside_refused: bool,
     /// Writes a replayed row even if the table may have a newer one with its key. By default it stays a dead letter.
-    #[setting(default = false, operational, since = 4)]
+    #[setting(default = false, operational)]
     replay_overwrites: bool,
     #[setting(flatten)]
     server: server::Settings,

@@ -32,7 +32,7 @@ pub(crate) struct Config {
     /// With `exchange`: the routing key of rows without a `keyColumn`.
     routing_key: Option<String>,
     /// A message that no queue takes becomes a dead letter. With `false` the broker drops it, as suits events that may have no consumer.
-    #[setting(default = true, operational, since = 5)]
+    #[setting(default = true, operational)]
     mandatory: bool,
     /// The server's `max_message_size`. A larger row becomes a dead letter.
     #[setting(kind = Size, default = "16MiB", operational)]

@@ -39,10 +39,10 @@ pub(crate) struct Config {
     #[setting(operational)]
     queue: String,
     /// Creates the queue if it is missing, durable and of this type.
-    #[setting(operational, since = 5)]
+    #[setting(operational)]
     declare: Option<QueueType>,
     /// Binds the queue to exchanges at each start. No binding is ever removed.
-    #[setting(default, operational, since = 5)]
+    #[setting(default, operational)]
     bindings: Vec<Binding>,
     /// Says that producers give each message its own `message-id`. Messages with the same id and body are then read once.
     #[setting(default = false, operational)]

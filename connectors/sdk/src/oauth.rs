@@ -61,7 +61,7 @@ pub struct OAuth {
     #[setting(default)]
     form: BTreeMap<String, String>,
     /// Form fields whose values are secrets, such as `refresh_token`.
-    #[setting(default, since = 4)]
+    #[setting(default)]
     secret_form: BTreeMap<String, SecretRef>,
     /// PEM file of the endpoint's CA.
     #[setting(kind = Path)]

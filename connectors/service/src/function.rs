@@ -35,7 +35,7 @@ enum Takes {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Function {
     /// What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1.
-    #[setting(only = Lookup, since = 5, formerly = "indexed-batch")]
+    #[setting(only = Lookup)]
     #[setting(edition2(
         default = "auto",
         when = implies_no_call,
@@ -44,13 +44,13 @@ pub(crate) struct Function {
     ))]
     pub(crate) per: Option<Per>,
     /// Calls a Python step once for each group of rows with the same values in these columns.
-    #[setting(default, only = Lookup, since = 5)]
+    #[setting(default, only = Lookup)]
     pub(crate) group_by: Vec<String>,
     /// The type of a Python step's argument. By default that of its annotation, or else an Arrow batch.
-    #[setting(only = Lookup, since = 5)]
+    #[setting(only = Lookup)]
     takes: Option<Takes>,
     /// The largest group or whole input that a Python step is called on.
-    #[setting(kind = Size, default = "512MiB", only = Lookup, operational, since = 5)]
+    #[setting(kind = Size, default = "512MiB", only = Lookup, operational)]
     pub(crate) max_input_bytes: usize,
     /// The frame whose rows the step gets unchanged.
     #[setting(hidden)]

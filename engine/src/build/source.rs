@@ -8,7 +8,7 @@ use conveyor_model::plan::{Late, Node, SourcePlan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::Queries;
 use conveyor_model::source::{Source, SourceContext};
-use conveyor_model::{Error, Result, TaskId, Watermark, level};
+use conveyor_model::{Error, Result, TaskId, Watermark};
 
 use super::Builder;
 use crate::corrections::{InputCorrector, RecordCorrector};
@@ -73,32 +73,27 @@ impl Builder<'_> {
         })?;
         let waits = self.metrics.node(node.id).waits().clone();
         let mut backoff = Backoff::new(source.retry).told(waits.place());
-        let reads_files = connector.descriptor().abilities.files.is_some() && self.part.level >= level::THIRD;
+        let reads_files = connector.descriptor().abilities.files.is_some();
         let upserts = Upserts::of(self.plan(), &self.components.registry).filter(|_| reads_files);
         loop {
             let (mut context, _) = self.source_context(node, source, id);
             if let Some(upserts) = &upserts {
                 ConfigFact::UPSERTS.set(&mut context.config, upserts);
             }
-            let opened = match self.part.level >= level::THIRD {
-                true => connector.open_with_records(context, self.restored.records(&node.name)).await,
-                false => connector.open(context).await,
-            };
-            match opened {
+            match connector.open_with_records(context, self.restored.records(&node.name)).await {
                 Ok(mut opened) => {
                     if let Some(keys) = topology::applied_by(self.plan(), node.id, &self.components.registry)
                     {
                         opened.set_applied(keys);
                     }
-                    if self.part.level >= level::FIFTH {
-                        opened.set_migration(topology::migration(
-                            self.plan(),
-                            node.id,
-                            &self.components.registry,
-                        ));
-                        if let Some(names) = self.restored.empty.missing_tables(source) {
-                            opened.set_missing_tables(&names);
-                        }
+
+                    opened.set_migration(topology::migration(
+                        self.plan(),
+                        node.id,
+                        &self.components.registry,
+                    ));
+                    if let Some(names) = self.restored.empty.missing_tables(source) {
+                        opened.set_missing_tables(&names);
                     }
                     opened.set_waiting(waits.place());
                     if is_rebuild(self.plan()) {

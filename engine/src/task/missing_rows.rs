@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_model::NodeId;
 use conveyor_model::facts::TaskCount;
 use conveyor_model::plan::Plan;
 use conveyor_model::relational::{CONSOLIDATE, RETRACTION, TABLE};
 use conveyor_model::results::{can_recompute, changing, first, starts_with};
-use conveyor_model::{NodeId, level};
 
 use crate::operator::{Failed, Gaps, StepInfo};
 
@@ -17,12 +17,9 @@ pub(super) struct MissingRowCounter {
 
 impl MissingRowCounter {
     /// `None` unless each failed row of the node is retracted when its source changes it.
-    pub(super) fn new(plan: &Plan, id: NodeId, format_level: u32) -> Option<Self> {
+    pub(super) fn new(plan: &Plan, id: NodeId) -> Option<Self> {
         let node = plan.node(id);
-        let counts = format_level >= level::SIXTH
-            && !starts_with(node, CONSOLIDATE)
-            && changing(plan).contains(&id)
-            && can_recompute(plan);
+        let counts = !starts_with(node, CONSOLIDATE) && changing(plan).contains(&id) && can_recompute(plan);
         let table = first(node).filter(|_| starts_with(node, TABLE)).map(|step| step.id.clone());
         counts.then_some(Self { table })
     }

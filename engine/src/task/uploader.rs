@@ -13,9 +13,9 @@ use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Report;
 use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::state::{StateRef, StateStore};
+use conveyor_model::state::StateRef;
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Kind, Result, TaskId, level};
+use conveyor_model::{Epoch, Error, Kind, Result, TaskId};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -357,22 +357,20 @@ impl Store {
 
     async fn put(&self, series: &str, bytes: Bytes) -> Result<StateRef> {
         let mut backoff = Backoff::new(Retry::default());
-        let Shared { plan, incarnation, state, level, .. } = self.shared.as_ref();
+        let Shared { plan, incarnation, state, .. } = self.shared.as_ref();
         let of_node = bytes.len() * plan.node(self.task.node).parallelism as usize;
         let inline = || match is_rebuild(plan) {
             true => (of_node <= REBUILD_INLINE_BYTES).then(|| state.inline_in_rebuild(&bytes))?,
             false => (of_node <= INLINE_BYTES).then(|| state.inline(&bytes))?,
         };
-        if *level >= level::FIFTH
-            && !plan.pipeline.is_replay()
+        if !plan.pipeline.is_replay()
             && let Some(object) = inline()
         {
             self.waiting.end();
             return Ok(object);
         }
         loop {
-            let put = if *level >= level::FOURTH { StateStore::put_rows } else { StateStore::put };
-            let put = put(state.as_ref(), &plan.pipeline, *incarnation, self.task, series, bytes.clone());
+            let put = state.put_rows(&plan.pipeline, *incarnation, self.task, series, bytes.clone());
             match store_wait::watch(&self.waiting, put).await {
                 Ok(reference) => return Ok(reference),
                 Err(error) => tokio::time::sleep(backoff.after(error.at(&self.name))?).await,

@@ -123,7 +123,7 @@ impl Worker {
             progress: shared.progress.clone(),
             to_sort: shared.branch_order.rows_to_sort(id.node),
             has_own_order: has_own_order(shared.plan.node(id.node)),
-            missing_rows: MissingRowCounter::new(&shared.plan, id.node, shared.level),
+            missing_rows: MissingRowCounter::new(&shared.plan, id.node),
             shared,
             metrics,
             dead,

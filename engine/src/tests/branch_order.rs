@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use conveyor_epoch::End;
 use conveyor_model::plan::{Delivery, Mode, NodeInput, NodeOutput, Partition, Plan, SinkPlan};
-use conveyor_model::{NodeId, TaskId, level};
+use conveyor_model::{NodeId, TaskId};
 use proptest::prelude::*;
 use tokio::time::Instant;
 
@@ -38,20 +38,19 @@ fn diamond(interval_ms: u64) -> Plan {
 #[test]
 fn rows_are_numbered_and_held_only_where_their_order_matters() {
     let registry = World::new(0, 0, 1).components().registry;
-    let is_sorted = |level, edit: fn(&mut Plan)| {
+    let is_sorted = |edit: fn(&mut Plan)| {
         let mut plan = diamond(100);
         edit(&mut plan);
-        let order = BranchOrder::of(&plan, &registry, level);
+        let order = BranchOrder::of(&plan, &registry);
         let is_numbered = order.numbering(&plan, TaskId { node: NodeId(0), subtask: 0 }).is_some();
         assert_eq!(order.rows_to_sort(SINK).is_some(), is_numbered);
         is_numbered
     };
-    assert!(is_sorted(level::SIXTH, |_| {}));
-    assert!(is_sorted(level::SIXTH, |plan| plan.mode = Mode::Streaming));
-    assert!(!is_sorted(level::FIFTH, |_| {}));
-    assert!(!is_sorted(level::SIXTH, |plan| sink(plan).config = serde_json::Value::Null));
-    assert!(is_sorted(level::SIXTH, |plan| sink(plan).delivery = Delivery::AtLeastOnce));
-    assert!(!is_sorted(level::SIXTH, |plan| plan.edges.truncate(3)));
+    assert!(is_sorted(|_| {}));
+    assert!(is_sorted(|plan| plan.mode = Mode::Streaming));
+    assert!(!is_sorted(|plan| sink(plan).config = serde_json::Value::Null));
+    assert!(is_sorted(|plan| sink(plan).delivery = Delivery::AtLeastOnce));
+    assert!(!is_sorted(|plan| plan.edges.truncate(3)));
 }
 
 /// A stream of many rows into an at-least-once sink that takes this long for each.

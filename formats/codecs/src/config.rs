@@ -20,7 +20,6 @@ pub enum Format {
     /// The bytes of one column.
     Raw,
     /// As `Raw`, with columns for the key, time and headers.
-    #[setting(since = 3)]
     Record,
 }
 

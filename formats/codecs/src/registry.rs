@@ -43,16 +43,16 @@ pub struct RegistryConfig {
     /// Base URL of the API.
     url: PlainUrl,
     /// The URL as a secret. It may contain a user name and password, and is read again for each request.
-    #[setting(name = "url", since = 3)]
+    #[setting(name = "url")]
     secret_url: Option<SecretRef>,
     /// The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`.
     #[setting(shown_default = "TOPIC-value")]
     pub subject: Option<String>,
     /// Writes with this existing version of the subject, or `latest`, and registers nothing.
-    #[setting(only = Sink, since = 3)]
+    #[setting(only = Sink)]
     pub version: Option<String>,
     /// The subject of the key schema. By default it is in the context of `subject`.
-    #[setting(shown_default = "TOPIC-key", since = 3)]
+    #[setting(shown_default = "TOPIC-key")]
     pub key_subject: Option<String>,
     /// User name or API key.
     username: Option<String>,

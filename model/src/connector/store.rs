@@ -36,7 +36,6 @@ pub struct StoreOptions {
     pub retry_timeout: Duration,
     /// Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected
     /// to run in that cloud.
-    #[setting(since = 2)]
     pub machine_identity: Option<bool>,
 }
 

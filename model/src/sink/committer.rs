@@ -70,10 +70,6 @@ pub trait Committer: Send {
         Ok(())
     }
 
-    /// Sets the newest [format version](crate::level) that the ledger may use. Called before the first commit.
-    /// If it is never called, use the first release's format.
-    fn set_level(&mut self, _newest: u32) {}
-
     /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first commit.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 

@@ -209,14 +209,7 @@ pub trait SourceConnector: Send + Sync {
     /// Settings that an earlier release would ignore or misread, with the value if only that is new. A
     /// cluster runs such a plan only once all its processes support them. Only for built-in connectors.
     fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
-        #[expect(deprecated, reason = "connectors may implement the old name")]
-        self.newer(config)
-    }
-
-    /// The old name of [`Self::settings_needing_upgrade`].
-    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
-    fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
-        Vec::new()
+        self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting).collect()
     }
 
     /// Tests that the data exists and is readable, leaving nothing behind. Defaults to

@@ -66,11 +66,6 @@ pub trait TypedLookup: Send + Sync {
 
     /// Changes the abilities in which it differs from the default.
     fn declare_abilities(&self, _abilities: &mut Abilities) {}
-
-    /// Settings that the first release has, but would misread in this combination. `#[setting(since = …)]` covers all others.
-    fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
-        Vec::new()
-    }
 }
 
 #[async_trait]
@@ -99,11 +94,6 @@ impl<T: TypedLookup> LookupConnector for T {
 
     async fn keyed(&self, request: &LookupRequest, keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
         self.open_keyed(T::Settings::from_config(&request.config)?, request, keys).await
-    }
-
-    fn newer(&self, config: &Value) -> Vec<String> {
-        let added = self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting);
-        added.chain(TypedLookup::settings_needing_upgrade(self, config)).collect()
     }
 
     async fn probe(&self, request: &LookupRequest) -> Result<Probe> {

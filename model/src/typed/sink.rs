@@ -214,11 +214,6 @@ pub trait TypedSink: Send + Sync {
 
     /// Changes the abilities in which it differs from the default.
     fn declare_abilities(&self, _abilities: &mut Abilities) {}
-
-    /// Settings that the first release has, but would misread in this combination. `#[setting(since = …)]` covers all others.
-    fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
-        Vec::new()
-    }
 }
 
 #[async_trait]
@@ -357,11 +352,6 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn holds(&self, config: &Value) -> Held {
         target(self, config).memory_estimate
-    }
-
-    fn newer(&self, config: &Value) -> Vec<String> {
-        let added = self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting);
-        added.chain(TypedSink::settings_needing_upgrade(self, config)).collect()
     }
 
     async fn probe(&self, request: &SinkRequest) -> Result<Probe> {

@@ -237,11 +237,6 @@ pub trait TypedSource: Send + Sync {
 
     /// Changes the abilities in which it differs from the default.
     fn declare_abilities(&self, _abilities: &mut Abilities) {}
-
-    /// Settings that the first release has, but would misread in this combination. `#[setting(since = …)]` covers all others.
-    fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
-        Vec::new()
-    }
 }
 
 #[async_trait]
@@ -363,11 +358,6 @@ impl<T: TypedSource> SourceConnector for T {
 
     fn alters_rows(&self, setting: &str) -> bool {
         !T::Settings::table(Role::Source).operational.contains(&setting)
-    }
-
-    fn newer(&self, config: &Value) -> Vec<String> {
-        let added = self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting);
-        added.chain(TypedSource::settings_needing_upgrade(self, config)).collect()
     }
 
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {

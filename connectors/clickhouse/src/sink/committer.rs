@@ -20,7 +20,7 @@ use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::text::hex;
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Result, level};
+use conveyor_model::{Epoch, Error, Result};
 use sha2::{Digest as _, Sha256};
 
 use super::config::{Config, WriteMode};
@@ -49,8 +49,6 @@ pub(super) struct Publisher {
     versioned: BTreeSet<TableName>,
     /// The next epoch has a whole result.
     is_whole: bool,
-    /// All members can replace the table of a result, so created tables are marked.
-    marks_tables: bool,
     pub(super) retry: Retry,
 }
 
@@ -70,7 +68,6 @@ impl Publisher {
             holder: None,
             versioned: BTreeSet::new(),
             is_whole: false,
-            marks_tables: false,
             retry,
         })
     }
@@ -297,7 +294,7 @@ impl Publisher {
         }
         let statements = match &found {
             None if self.config.create => {
-                let is_marked = self.marks_tables && !self.config.has_many();
+                let is_marked = !self.config.has_many();
                 let mark = if is_marked { own_columns::layout_mark(layout) } else { String::new() };
                 ddl::create_table(&self.client, &self.config, layout, true, &mark).await?
             }
@@ -453,10 +450,6 @@ impl Committer for Publisher {
 
     fn set_result(&mut self, epoch: ResultEpoch) {
         self.is_whole = epoch.is_whole;
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.marks_tables = newest >= level::SIXTH;
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {

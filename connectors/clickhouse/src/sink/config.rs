@@ -22,7 +22,7 @@ pub(crate) struct Config {
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
     /// Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers.
-    #[setting(operational, since = 5)]
+    #[setting(operational)]
     pub(super) existing: Option<Existing>,
     /// The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key.
     #[setting(default)]
@@ -34,7 +34,7 @@ pub(crate) struct Config {
     #[setting(default = false)]
     pub(super) null_as_default: bool,
     /// Reads a time without a zone in the zone of its column, as in `DateTime('Europe/Berlin')`. Otherwise it counts as UTC. On by default in edition 2.
-    #[setting(default = false, since = 5, edition2(default = true))]
+    #[setting(default = false, edition2(default = true))]
     pub(super) use_column_zone: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`.
     #[setting(operational)]

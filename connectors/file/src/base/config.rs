@@ -153,28 +153,28 @@ struct TextSettings {
     #[setting(shown_default = "\"", inferred)]
     quote: Option<String>,
     /// CSV: the character that escapes a quote in a quoted field, in addition to doubling it: a backslash in MySQL and Hive exports.
-    #[setting(inferred, since = 2)]
+    #[setting(inferred)]
     escape: Option<String>,
     /// CSV: number of lines to skip before the header, such as a title. Detected automatically when unambiguous.
-    #[setting(shown_default = 0, max = 1_000_000, inferred, since = 2)]
+    #[setting(shown_default = 0, max = 1_000_000, inferred)]
     skip_lines: Option<usize>,
     /// CSV: the decimal separator. `,` is detected automatically when unambiguous.
-    #[setting(shown_default = ".", inferred, since = 2)]
+    #[setting(shown_default = ".", inferred)]
     decimal: Option<String>,
     /// CSV: the thousands separator: `,` `.` `'` or a space. Detected automatically when unambiguous.
-    #[setting(inferred, since = 2)]
+    #[setting(inferred)]
     thousands: Option<String>,
     /// CSV: removes spaces around values. Detected automatically when a space follows each delimiter.
-    #[setting(shown_default = false, inferred, since = 2)]
+    #[setting(shown_default = false, inferred)]
     trim: Option<bool>,
     /// CSV: whether the day or the month comes first in dates such as 01/02/2024. Detected automatically when unambiguous.
-    #[setting(inferred, since = 2)]
+    #[setting(inferred)]
     date_order: Option<DateOrderSetting>,
     /// Encoding of text files: `windows-1252`, `utf-16le` and others. UTF-16 is detected automatically.
-    #[setting(shown_default = "utf-8", inferred, since = 2)]
+    #[setting(shown_default = "utf-8", inferred)]
     encoding: Option<String>,
     /// Line breaks: `lf` accepts \n and \r\n, `cr` the \r of classic Mac OS. Detected automatically.
-    #[setting(shown_default = "lf", inferred, since = 2)]
+    #[setting(shown_default = "lf", inferred)]
     line_ends: Option<LineEnds>,
     /// JSON: `true` reads an array of objects, or objects that span lines. CSV: whether quoted fields may contain line breaks; `true`
     /// reads each file in one piece, `false` takes each line as a record. Detected automatically.
@@ -213,10 +213,10 @@ pub struct SourceConfig {
     #[setting(default = "auto")]
     compression: CompressionSetting,
     /// Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files.
-    #[setting(default = true, since = 2)]
+    #[setting(default = true)]
     pub(crate) folder_columns: bool,
     /// CSV: reads each column as a string, unless `schema` declares another type for it.
-    #[setting(default = false, since = 6)]
+    #[setting(default = false)]
     pub(crate) all_varchar: bool,
     #[setting(flatten)]
     pub(crate) file_columns: FileColumns,
@@ -248,27 +248,27 @@ pub struct SourceConfig {
     #[setting(kind = Duration, default = "1s", only = Source, operational)]
     pub(crate) poll_interval: u64,
     /// Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time.
-    #[setting(only = Source, operational, since = 4)]
+    #[setting(only = Source, operational)]
     pub(crate) notifications: Option<super::notifications::Notifications>,
     /// Reads text that is appended to files, like `tail -F`. Each run of a job reads the complete lines that they have gained.
     #[setting(default = false, only = Source, purpose = Incremental)]
     pub(crate) follow: bool,
     /// What happens when a file that was read is overwritten with other content. `error` stops the pipeline; `read` reads all of it as
     /// a new file, as an inbox needs that gets the same name every day. If it is omitted, a job that only upserts one file reads it again.
-    #[setting(default = "error", only = Source, operational, since = 3)]
+    #[setting(default = "error", only = Source, operational)]
     pub(crate) on_replace: OnReplace,
     /// Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
-    #[setting(default = false, only = Source, operational, since = 4)]
+    #[setting(default = false, only = Source, operational)]
     pub(crate) drop_unknown: bool,
     /// In a job, fails unless `path` and each of `paths` match a file. Scripts set it.
-    #[setting(default = false, only = Source, operational, since = 5)]
+    #[setting(default = false, only = Source, operational)]
     pub(crate) require_each_path: bool,
     /// Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts.
-    #[setting(default = false, only = Source, operational, since = 5)]
+    #[setting(default = false, only = Source, operational)]
     #[setting(edition2(default = true, note = "a CSV file that lacks a used column would stop the run", note_when = may_read_csv))]
     pub(crate) require_columns: bool,
     /// With `requireColumns`: the columns that a file may lack.
-    #[setting(default, only = Source, operational, since = 5)]
+    #[setting(default, only = Source, operational)]
     pub(crate) optional_columns: Vec<String>,
     /// With `requireColumns`: the columns that the first file lacks.
     #[setting(default, hidden, inferred, operational)]
@@ -276,11 +276,11 @@ pub struct SourceConfig {
     /// How long a deleted file is remembered. If it returns later, it is read again.
     ///
     /// In milliseconds.
-    #[setting(kind = Duration, default = "30d", only = Source, operational, since = 3)]
+    #[setting(kind = Duration, default = "30d", only = Source, operational)]
     pub(crate) forget_after: u64,
     /// The answer to `files-unclear` after an upgrade from 0.2.0: doubtful files that were modified before this time were read. It has
     /// no effect after that run.
-    #[setting(only = Source, operational, since = 3)]
+    #[setting(only = Source, operational)]
     pub(crate) read_before: Option<String>,
     #[setting(flatten)]
     pub(crate) store: StoreOptions,

@@ -12,13 +12,10 @@ use crate::codes;
 #[derive(Debug, Clone, Settings)]
 pub(crate) struct FileColumns {
     /// Adds this column, with the file's name.
-    #[setting(since = 3)]
     name_column: Option<String>,
     /// Adds this column, with the file's absolute path or URL.
-    #[setting(since = 3)]
     path_column: Option<String>,
     /// Adds this column, with the file's modification time.
-    #[setting(since = 3)]
     pub(crate) modified_column: Option<String>,
 }
 

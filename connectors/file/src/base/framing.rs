@@ -33,21 +33,19 @@ impl Setting for LinePattern {
 #[derive(Debug, Clone, Settings)]
 pub(crate) struct Framing {
     /// Skips lines that begin with this text, such as `#`. One character for CSV.
-    #[setting(since = 3)]
     comment: Option<String>,
     /// Skips the last lines of each file if they match this regular expression.
-    #[setting(since = 3)]
     footer: Option<LinePattern>,
     /// Skips this many lines at the end of each file, not counting blank ones.
-    #[setting(min = 1, max = 100, since = 3)]
+    #[setting(min = 1, max = 100)]
     footer_lines: Option<usize>,
     /// Lines: a regular expression for the first line of a record. Other lines are added to the record before them.
-    #[setting(only = Source, since = 3)]
+    #[setting(only = Source)]
     record_start: Option<LinePattern>,
     /// With `follow` and `recordStart`: the last record ends when the file is unchanged for this long.
     ///
     /// In milliseconds.
-    #[setting(kind = Duration, shown_default = "5s", only = Source, operational, since = 3)]
+    #[setting(kind = Duration, shown_default = "5s", only = Source, operational)]
     record_timeout: Option<u64>,
 }
 

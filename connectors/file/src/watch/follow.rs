@@ -16,7 +16,7 @@ use conveyor_formats::read::ReadRequest;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{Read, RecordChange, SavedRecords, SetAside, Source, SourceContext};
-use conveyor_model::{Error, Positions, Result, level};
+use conveyor_model::{Error, Positions, Result};
 
 use super::IDLE;
 use super::quiescence::OPEN_END;
@@ -56,7 +56,6 @@ pub(crate) struct LogSource {
     aside: Quarantine,
     /// In monotonic microseconds; 0 until the first scan has ended.
     next_scan_us: i64,
-    may_keep_records: bool,
     ended: bool,
     /// It reads what its first scan finds, and ends.
     is_job: bool,
@@ -135,7 +134,6 @@ impl LogSource {
             queue: VecDeque::new(),
             aside: Quarantine::default(),
             next_scan_us: 0,
-            may_keep_records: saved.is_some() && context.subtask == 0,
             ended: context.subtask != 0,
             is_job,
         };
@@ -157,7 +155,18 @@ impl LogSource {
         source.records().event_times = restored.event_times;
         source.records().has_expired = restored.has_expired;
         source.scan().await?;
+        if saved.is_some() {
+            source.save_all_records();
+        }
         Ok(source)
+    }
+
+    /// The engine has started this subtask's keyed state empty, so all records are saved again.
+    fn save_all_records(&self) {
+        let mut records = self.records();
+        records.keyed = true;
+        let ids: Vec<Id> = records.all().map(|(id, _)| id.clone()).collect();
+        ids.iter().for_each(|id| records.update(id, |_| {}));
     }
 
     fn records(&self) -> parking_lot::MutexGuard<'_, Records> {
@@ -378,14 +387,6 @@ impl Source for LogSource {
 
     fn positions(&self) -> Positions {
         self.records().positions(0)
-    }
-
-    /// The engine has started this subtask's keyed state empty, so all records are saved again.
-    fn set_level(&mut self, newest: u32) {
-        let mut records = self.records();
-        records.keyed = self.may_keep_records && newest >= level::FOURTH;
-        let ids: Vec<Id> = records.all().map(|(id, _)| id.clone()).collect();
-        ids.iter().for_each(|id| records.update(id, |_| {}));
     }
 
     fn keeps_records(&self) -> bool {

@@ -25,13 +25,13 @@ pub(crate) enum Existing {
     /// It is replaced when the job finishes.
     Replace,
     /// A rebuild replaces the data files of the partitions that get rows.
-    #[setting(name = "replacePartitions", since = 5)]
+    #[setting(name = "replacePartitions")]
     ReplacePartitions,
     /// The same for the files of rebuilds and of DuckDB's `COPY`, which is all that DuckDB's option of this name overwrites.
-    #[setting(name = "overwriteOrIgnore", since = 5)]
+    #[setting(name = "overwriteOrIgnore")]
     OverwriteOrIgnore,
     /// A rebuild replaces all files of a folder, whatever they are.
-    #[setting(name = "replaceAll", since = 5)]
+    #[setting(name = "replaceAll")]
     ReplaceAll,
 }
 
@@ -82,7 +82,7 @@ pub struct SinkConfig {
     pub(crate) roll_time: Option<u64>,
     /// `checkpoint` closes and publishes all files at each checkpoint. With `roll`, a stream keeps them open until one has `rollSize` or
     /// `rollTime`. That is the default in edition 2 if `rollTime` is set.
-    #[setting(default = "checkpoint", operational, since = 5)]
+    #[setting(default = "checkpoint", operational)]
     #[setting(edition2(default = "roll", when = streams_with_roll_time, note = "files would stay open across checkpoints until `rollTime`"))]
     pub(crate) publish: Publish,
     /// Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value whenever it publishes.
@@ -108,11 +108,11 @@ pub struct SinkConfig {
     #[setting(default = "\"")]
     quote: String,
     /// CSV: what ends a record; `crlf` is usual on Windows. Line breaks within values are not changed.
-    #[setting(default = "lf", since = 5)]
+    #[setting(default = "lf")]
     pub(crate) line_ends: LineEnds,
     /// CSV: writes files for spreadsheet programs. Each begins with a byte order mark, and text that would be taken for a formula gets
     /// a `'` in front.
-    #[setting(default = false, since = 3)]
+    #[setting(default = false)]
     pub(crate) spreadsheet: bool,
     /// What to do with existing output. In a rebuild, `replace` also replaces the data files of others in a folder, and `replacePartitions`
     /// only the partitions that get rows; `replaceAll` and `overwriteOrIgnore` are the options of `COPY`. In an incremental job, a single

@@ -118,7 +118,7 @@ impl Response {
     pub(crate) fn of(body: impl ToString) -> Self {
         use conveyor_connector_sdk::settings::Setting as _;
         let endpoint = crate::endpoint::Endpoint::parse(&serde_json::json!({"url": "http://localhost/"}));
-        let access = endpoint.unwrap().access(true).unwrap();
+        let access = endpoint.unwrap().access().unwrap();
         let (url, body) = (access.url.clone(), body.to_string().into());
         Self { url, status: StatusCode::OK, headers: HeaderMap::new(), body, access }
     }

@@ -55,10 +55,8 @@ pub(crate) struct Continuation {
     /// Where a JSON body has the next URL or token, written like `records`.
     pub(super) next: Option<String>,
     /// Takes it from this field of the last record.
-    #[setting(since = 3)]
     pub(crate) next_field: Option<String>,
     /// Takes it from this header.
-    #[setting(since = 3)]
     next_header: Option<String>,
 }
 

@@ -20,12 +20,11 @@ pub(super) struct Incremental {
     /// The cursor: a field of each JSON record that increases, written like `records`. A number, a date or a timestamp.
     #[setting(default)]
     pub(super) column: String,
-    #[setting(flatten, since = 3)]
+    #[setting(flatten)]
     pub(super) token: Continuation,
     /// The query parameter, or `/path` in `body`, that gets the cursor.
     pub(super) param: Option<String>,
     /// A text around the cursor, such as `Modified ge {cursor}`.
-    #[setting(since = 3)]
     template: Option<String>,
     /// The value for the first poll.
     pub(super) start: Option<String>,
@@ -35,10 +34,8 @@ pub(super) struct Incremental {
     #[setting(default = false)]
     pub(super) text: bool,
     /// Also finds records that appear this late.
-    #[setting(since = 3)]
     pub(super) look_back: Option<Duration>,
     /// For `lookBack`: the unit of a numeric `column`.
-    #[setting(since = 3)]
     unit: Option<Unit>,
 }
 

@@ -26,9 +26,7 @@ pub(super) enum Scheme {
     Stripe,
     Shopify,
     Slack,
-    #[setting(since = 4)]
     Standard,
-    #[setting(since = 4)]
     Svix,
     Hmac,
 }

@@ -18,7 +18,7 @@ use conveyor_model::results::ResultEpoch;
 use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Result, level};
+use conveyor_model::{Epoch, Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::config::WriteMode;
@@ -56,8 +56,6 @@ pub(super) struct Publisher {
     has_committed: bool,
     /// The next epoch has a whole result.
     is_whole: bool,
-    /// See [`Record::replaces`].
-    replaces: bool,
 }
 
 fn replaced(table: &TableName) -> Error {
@@ -83,7 +81,6 @@ impl Publisher {
             manifests: BTreeMap::new(),
             has_committed: false,
             is_whole: false,
-            replaces: false,
         }
     }
 
@@ -205,7 +202,7 @@ impl Publisher {
             source,
             more: false,
             tables: self.tables,
-            replaces: self.replaces,
+            replaces: is_keyed_result(&self.context.schema),
             ..record
         }))
     }
@@ -440,10 +437,6 @@ impl Committer for Publisher {
 
     fn set_result(&mut self, epoch: ResultEpoch) {
         self.is_whole = epoch.is_whole;
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.replaces = newest >= level::SIXTH && is_keyed_result(&self.context.schema);
     }
 
     /// With `{_table}`, there is no ledger before the first rows.

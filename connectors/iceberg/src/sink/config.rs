@@ -24,7 +24,7 @@ pub(crate) struct Config {
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
     /// Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers.
-    #[setting(operational, since = 5)]
+    #[setting(operational)]
     pub(super) existing: Option<Existing>,
     /// The columns that identify a row in `upsert` and `changes`. By default the table's identifier fields.
     #[setting(default)]

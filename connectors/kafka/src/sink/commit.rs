@@ -13,7 +13,7 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Committer, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Result, level};
+use conveyor_model::{Epoch, Result};
 
 use super::ledger::{Ledger, LedgerRecord, Partial};
 use super::session::{Log, Session};
@@ -41,8 +41,6 @@ pub(super) struct Transactions {
     staging: Arc<dyn Staging>,
     retry: Retry,
     holder: Option<Holder>,
-    /// The newest format that the ledger may use.
-    level: u32,
     /// Whether the topics were created. One that an operator deletes later is not silently recreated.
     ensured: bool,
     /// A producer and the ledger's state, which no other producer can change without fencing this one.
@@ -58,17 +56,7 @@ impl Transactions {
         staging: Arc<dyn Staging>,
     ) -> Self {
         let retry = target.config.connection.retry();
-        Self {
-            target,
-            ledger,
-            context,
-            staging,
-            retry,
-            holder: None,
-            level: level::FIRST,
-            ensured: false,
-            session: None,
-        }
+        Self { target, ledger, context, staging, retry, holder: None, ensured: false, session: None }
     }
 
     async fn apply(&mut self, change: Change<'_>) -> Result<()> {
@@ -198,7 +186,7 @@ impl Transactions {
         let timeout_ms = self.target.config.connection.properties.transaction_ms as usize;
         let share = Duration::from_millis(timeout_ms as u64) / TIMEOUT_SHARE;
         while next.batches < part.len() {
-            if self.level >= level::THIRD && session.age_at_next_write() >= share {
+            if session.age_at_next_write() >= share {
                 self.commit_with(session, meanwhile.clone(), Some(next)).await?;
             }
             let step = first_step(&part[next.batches..], timeout_ms * STEP_BYTES_PER_MS);
@@ -287,10 +275,6 @@ impl Committer for Transactions {
         self.apply(Change::Claim(by)).await?;
         self.holder = Some(by.clone());
         Ok(())
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.level = newest;
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

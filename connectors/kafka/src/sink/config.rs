@@ -29,22 +29,20 @@ pub struct SinkConfig {
     /// The column for the record key: its bytes if it is binary, otherwise its text. It selects the partition as the Java producer does.
     pub(super) key: Option<String>,
     /// Or a key that is a record of these columns, in `format`.
-    #[setting(default, since = 3)]
+    #[setting(default)]
     pub(super) key_columns: Vec<String>,
     /// Or a record of the primary key's columns, for the changes of a table. All changes of a row then go to one partition.
-    #[setting(default = false, since = 6)]
+    #[setting(default = false)]
     primary_key: bool,
     /// Format of the record values. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes; `record` copies whole records.
     #[setting(default = "json")]
     pub(super) format: Format,
     /// Writes a change stream as change events.
-    #[setting(since = 3)]
     pub(super) envelope: Option<Envelope>,
     /// Whether JSON change events carry their schema.
-    #[setting(default = true, since = 3)]
+    #[setting(default = true)]
     pub(super) embed_schema: bool,
     /// Protobuf with `registry.version`: the message to write. By default the first.
-    #[setting(since = 3)]
     pub(super) message: Option<String>,
     /// A schema registry with Confluent's API and wire format.
     #[setting(operational)]
@@ -56,13 +54,11 @@ pub struct SinkConfig {
     #[setting(default)]
     pub(super) header_columns: BTreeMap<String, String>,
     /// The column with a list of headers, each a `key` and a `value`.
-    #[setting(since = 3)]
     pub(super) headers_column: Option<String>,
     /// The column with each record's timestamp.
-    #[setting(since = 3)]
     pub(super) timestamp_column: Option<String>,
     /// What each record takes from the record of a source with `otherFields: keep`. After a `mask` or a `drop`, it has no default.
-    #[setting(shown_default = "[key, headers]", since = 6)]
+    #[setting(shown_default = "[key, headers]")]
     inherit: Option<Vec<Inherited>>,
     /// The column with each row's topic. The topic must exist.
     pub(super) topic_column: Option<String>,

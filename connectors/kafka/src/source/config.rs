@@ -27,7 +27,7 @@ pub struct SourceConfig {
     #[setting(skip)]
     pub(super) patterns: BTreeSet<String>,
     /// Topics or patterns that the patterns in `topics` skip.
-    #[setting(default, operational, inferred, since = 3)]
+    #[setting(default, operational, inferred)]
     pub(super) exclude: Vec<String>,
     /// Where to start a topic that has no saved offsets: `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or `-1h` for one hour before the start.
     #[setting(default = "earliest", operational)]
@@ -36,25 +36,24 @@ pub struct SourceConfig {
     #[setting(name = "start", kind = Map(&u64::KIND), default, operational)]
     start_offsets: BTreeMap<String, i64>,
     /// Starts at this consumer group's offsets. Partitions without one begin at `start`.
-    #[setting(operational, since = 3)]
+    #[setting(operational)]
     pub(super) start_group: Option<String>,
     /// Format of the record values. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes; `record` adds the rest of the record.
     #[setting(default = "json")]
     pub(super) format: Format,
     /// Reads change events as a change stream.
-    #[setting(since = 3)]
     pub(super) envelope: Option<Envelope>,
     /// For events without a schema: how times and decimals are written, by column.
-    #[setting(default, since = 3)]
+    #[setting(default)]
     pub(super) encodings: BTreeMap<String, Encoding>,
     /// Debezium's placeholder for a value that it lacks. `''` reads it as data.
-    #[setting(default = "__debezium_unavailable_value", since = 3)]
+    #[setting(default = "__debezium_unavailable_value")]
     pub(super) unavailable_value: String,
     /// What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed.
-    #[setting(default = "fail", operational, since = 4)]
+    #[setting(default = "fail", operational)]
     pub(super) on_incomplete_insert: OnIncompleteInsert,
     /// Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
-    #[setting(default = false, operational, since = 4)]
+    #[setting(default = false, operational)]
     pub(super) drop_unknown: bool,
     /// A schema registry with Confluent's API and wire format.
     #[setting(operational)]
@@ -67,7 +66,6 @@ pub struct SourceConfig {
     #[setting(default)]
     header_columns: BTreeMap<String, String>,
     /// Adds a column with all headers, as a list of `key` and `value`.
-    #[setting(since = 3)]
     headers_column: Option<String>,
     /// Adds a column with the topic.
     pub(crate) topic_column: Option<String>,

@@ -18,7 +18,7 @@ use conveyor_model::lookup::{KeyedTable, LiveTable, LookupRequest};
 use conveyor_model::message::{self, KEY, TOMBSTONE, is_hidden};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{DiscoverRequest, Examined, Read, Source as _, SourceContext};
-use conveyor_model::{Clock, PipelineId, Positions, Result, level};
+use conveyor_model::{Clock, PipelineId, Positions, Result};
 use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -198,7 +198,6 @@ impl Reader {
     /// Applies records until the source ends or fails.
     async fn read(&mut self, table: &RwLock<Table>) -> Result<()> {
         let mut source = Subtask::open(&self.config, &self.context).await?;
-        source.set_level(level::NEWEST);
         let ended = loop {
             match source.read().await {
                 Ok(Read::Rows(rows)) => table.write().apply(&rows)?,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use conveyor_model::source::{MovedSplit, SourceContext};
-use conveyor_model::{Error, Result, level};
+use conveyor_model::{Error, Result};
 
 use super::config::SourceConfig;
 use super::position::{PartitionOffset, parts};
@@ -59,7 +59,7 @@ pub(super) async fn to_start(
                 ..place
             };
             // A job continues to the current end only if all its splits are done.
-            let mut state = place.state(level::THIRD);
+            let mut state = place.state();
             state.done = context.restore[split].done;
             state.event_time_max_us = context.restore[split].event_time_max_us;
             moves.push(MovedSplit::new(split.clone(), from, to, state));

@@ -1,6 +1,6 @@
 //! Splits and their positions, as epochs store them.
 
-use conveyor_model::{Error, Position, Result, SplitState, level};
+use conveyor_model::{Error, Position, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
 use crate::codes;
@@ -18,7 +18,7 @@ pub(super) struct PartitionOffset {
     /// A job's end offset, exclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) end: Option<i64>,
-    /// The leader epoch under which the partition was last known to reach `offset`. Release 0.2 refuses it.
+    /// The leader epoch under which the partition was last known to reach `offset`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) leader_epoch: Option<i32>,
 }
@@ -36,11 +36,9 @@ impl PartitionOffset {
         })
     }
 
-    /// In the form of this [`level`].
-    pub(super) fn state(&self, newest: u32) -> SplitState {
-        let stored =
-            Self { leader_epoch: self.leader_epoch.filter(|_| newest >= level::THIRD), ..self.clone() };
-        let position = Position(serde_json::to_value(stored).expect("numbers and text are JSON"));
+    /// In the form that checkpoints store.
+    pub(super) fn state(&self) -> SplitState {
+        let position = Position(serde_json::to_value(self).expect("numbers and text are JSON"));
         SplitState { position, done: self.is_done(), event_time_max_us: None }
     }
 
@@ -81,16 +79,15 @@ mod tests {
             leader_epoch: None,
         };
         let new = PartitionOffset { leader_epoch: Some(4), ..old.clone() };
+        let without_epoch = r#"{"offset":7,"topicId":"id","generation":2,"end":9}"#;
+        assert_eq!(old.state().position.0.to_string(), without_epoch);
+        let stored = SplitState { position: Position(without_epoch.parse().unwrap()), ..new.state() };
         assert_eq!(
-            new.state(level::SECOND).position.0.to_string(),
-            r#"{"offset":7,"topicId":"id","generation":2,"end":9}"#
-        );
-        assert_eq!(
-            new.state(level::THIRD).position.0.to_string(),
+            new.state().position.0.to_string(),
             r#"{"offset":7,"topicId":"id","generation":2,"end":9,"leaderEpoch":4}"#
         );
-        assert_eq!(PartitionOffset::of("orders/3", &new.state(level::SECOND)).unwrap(), old);
-        assert_eq!(PartitionOffset::of("orders/3", &new.state(level::THIRD)).unwrap(), new);
+        assert_eq!(PartitionOffset::of("orders/3", &stored).unwrap(), old);
+        assert_eq!(PartitionOffset::of("orders/3", &new.state()).unwrap(), new);
         assert_eq!(parts("orders/3#2"), ("orders", 3));
     }
 }

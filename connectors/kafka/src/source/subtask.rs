@@ -8,7 +8,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::source::{BacklogGauge, Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Positions, Result, SplitState, level};
+use conveyor_model::{Epoch, Error, Positions, Result, SplitState};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -35,8 +35,6 @@ type Fetch = Result<Vec<Chunk>>;
 pub(super) struct Subtask {
     name: Arc<str>,
     job: bool,
-    /// The newest format that positions may use.
-    level: u32,
     batch_rows: usize,
     rows: Rows,
     places: Places,
@@ -67,7 +65,7 @@ impl Subtask {
         let (rows, client) = (Rows::new(config, context)?, Client::new(&config.connection));
         let partitions = retry_over_failover(&client, || Partitions::open(&client, config, context)).await?;
         warn_of_takeover(&client, config, context).await;
-        let unread = PartitionOffset::default().state(level::FIRST);
+        let unread = PartitionOffset::default().state();
         let patterns = config.patterns.iter().map(|pattern| (pattern, &unread));
         let others = context.restore.iter().chain(patterns).filter(|(split, _)| {
             reader(split, context.parallelism) == context.subtask
@@ -87,7 +85,6 @@ impl Subtask {
         Ok(Self {
             name: context.name.clone(),
             job: partitions.job,
-            level: level::FIRST,
             batch_rows: context.batch_rows.max(1),
             rows,
             lag: Lag::new(config, context, places.clone()),
@@ -225,7 +222,7 @@ impl Source for Subtask {
         self.places
             .lock()
             .iter()
-            .map(|(split, place)| (split.to_string(), place.state(self.level)))
+            .map(|(split, place)| (split.to_string(), place.state()))
             .chain(self.others.clone())
             .collect()
     }
@@ -276,10 +273,6 @@ impl Source for Subtask {
 
     fn has_input(&self) -> bool {
         self.job
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.level = newest;
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

@@ -137,21 +137,20 @@ impl<'a> Pending<'a> {
         self.changes.iter().any(|change| change.relation.described(many).has_labels)
     }
 
-    /// Marks the changes with an enum label that has since been renamed as outdated, or without phases removes them.
+    /// Marks the changes with an enum label that has since been renamed as outdated.
     /// Returns their tables, by object id.
-    pub(super) fn mark_unknown_labels(&mut self, many: &Many, has_phases: bool) -> BTreeMap<u32, &'a Table> {
+    pub(super) fn mark_unknown_labels(&mut self, many: &Many) -> BTreeMap<u32, &'a Table> {
         let mut tables = BTreeMap::new();
-        self.changes.retain_mut(|change| {
+        for change in &mut self.changes {
             let Relation { table, planned, phase, .. } = &*change.relation;
             if *phase == Some(Phase::Outdated)
                 || many.described[&table.oid].knows_labels(|column| change.text(planned[column]?))
             {
-                return true;
+                continue;
             }
             tables.insert(table.oid, *table);
             Arc::make_mut(&mut change.relation).phase = Some(Phase::Outdated);
-            has_phases
-        });
+        }
         tables
     }
 

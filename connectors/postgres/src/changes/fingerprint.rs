@@ -61,8 +61,7 @@ impl Fingerprint {
             fingerprint: Fingerprint,
         }
         // Such a table may be copied often, which readers of the copy must not notice.
-        let many =
-            session.many.as_ref().filter(|_| session.has_phases && session.settings.publication.is_none());
+        let many = session.many.as_ref().filter(|_| session.settings.publication.is_none());
         let keyless =
             session.tables.iter().filter(|table| many.is_some_and(|many| !many.has_identity(table)));
         let columns = session.tables.iter().flat_map(|table| {

@@ -92,7 +92,6 @@ impl<'a> Session<'a> {
             publications,
             many,
             reload,
-            has_phases: feed.has_phases,
             is_applied: feed.applied_by.is_some(),
             slot: at.slot.clone(),
             opened: history.flushed,
@@ -175,10 +174,7 @@ impl<'a> Session<'a> {
             let (schema, table) = name.split_once('.').unwrap_or_default();
             let has =
                 |texts| Pattern::parse_all(texts).map(|all| all.iter().any(|of| of.matches(schema, table)));
-            if self.has_phases
-                && followed.copied == Copied::All
-                && has(&self.settings.tables)?
-                && !has(&self.settings.exclude)?
+            if followed.copied == Copied::All && has(&self.settings.tables)? && !has(&self.settings.exclude)?
             {
                 at.former.insert(followed.oid, name.clone());
             }
@@ -210,7 +206,7 @@ impl<'a> Session<'a> {
                 // Only a fingerprint shows that `ALTER TABLE` has not rewritten the rows.
                 let migration =
                     if self.settings.ignore_unsent_changes { Migration::Rebuild } else { feed.migration };
-                many.reconcile(table, at, self.has_phases, migration);
+                many.reconcile(table, at, migration);
             }
             let (is_behind, followed) = (at.lsn < observation.lsn, at.of(table));
             if self.many.is_some()
@@ -223,7 +219,7 @@ impl<'a> Session<'a> {
             if self.many.is_some()
                 && let Some(why) = observation.difference(self, table, followed)
             {
-                followed.copy_again(table, &why, self.has_phases);
+                followed.copy_again(table, &why, true);
             }
             let is_new = followed.children.is_none() || followed.copied == Copied::Nothing;
             if is_new || self.many.is_some() {

@@ -150,7 +150,7 @@ impl Snapshot {
                 self.lock(table).await?;
                 unique::check(&self.connection, table, "true").await?;
             }
-            if at.of(table).copied == Copied::Nothing && feed.has_phases {
+            if at.of(table).copied == Copied::Nothing {
                 at.of(table).announced = many.map(|many| many.version(table));
             }
             let copied = self.copy(table, many.map(|many| &many.described[&table.oid]), feed, at).await;
@@ -220,7 +220,7 @@ impl Snapshot {
             || table.replicated().filter(|column| described.is_some() || planned.contains(&column.name));
         let mut framing = Framing::default();
         if described.is_some() {
-            framing = Framing::new(followed, feed.has_phases);
+            framing = Framing::new(followed);
         } else if followed.again {
             framing.are_updates = true;
         } else {
@@ -276,7 +276,7 @@ pub(super) async fn announce(
     at: &mut Progress,
     phase: Phase,
 ) -> Result<bool> {
-    let Some(many) = session.many.as_ref().filter(|_| session.has_phases) else { return Ok(false) };
+    let Some(many) = session.many.as_ref() else { return Ok(false) };
     let mut any = false;
     for table in &session.tables {
         let (followed, version) = (at.of(table), Some(many.version(table)));
@@ -313,16 +313,14 @@ struct Framing {
 }
 
 impl Framing {
-    /// With phases, [`Followed::again`] stays set until the snapshot ends.
-    fn new(followed: &mut Followed, has_phases: bool) -> Self {
-        let before = match (followed.again, has_phases) {
+    /// [`Followed::again`] stays set until the snapshot ends.
+    fn new(followed: &Followed) -> Self {
+        let before = match followed.again {
             _ if followed.copied != Copied::Nothing => Vec::new(),
-            (false, _) => vec![(CREATE, has_phases.then_some(Phase::First))],
-            (true, false) => vec![("truncate", None)],
-            (true, true) if followed.upserts => Vec::new(),
-            (true, true) => vec![(CREATE, Some(Phase::Begin)), ("truncate", Some(Phase::Begin))],
+            false => vec![(CREATE, Some(Phase::First))],
+            true if followed.upserts => Vec::new(),
+            true => vec![(CREATE, Some(Phase::Begin)), ("truncate", Some(Phase::Begin))],
         };
-        followed.again &= has_phases;
         Self { before, phase: followed.again.then_some(Phase::Rebuild), ..Self::default() }
     }
 }

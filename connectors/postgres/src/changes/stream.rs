@@ -202,11 +202,11 @@ impl<'a> Stream<'a> {
         }
         if self.pending.has_labels(many) {
             many.check_labels(connection).await?;
-            let tables = self.pending.mark_unknown_labels(many, self.session.has_phases);
+            let tables = self.pending.mark_unknown_labels(many);
             self.outdated.extend(tables.into_values().map(|table| (table, ALTERED_AGAIN)));
         }
         for (table, why) in &self.outdated {
-            self.at.of(table).copy_again(table, why, self.session.has_phases);
+            self.at.of(table).copy_again(table, why, true);
         }
         Ok(())
     }
@@ -363,7 +363,7 @@ impl<'a> Stream<'a> {
                     self.planned(reload, table, described, partition)?
                 }
                 (None, Some(table)) => {
-                    if let Some(partition) = partition.filter(|_| table.partitioned && session.has_phases) {
+                    if let Some(partition) = partition.filter(|_| table.partitioned) {
                         self.catch_up()?;
                         self.at.of(table).saw_partition(partition);
                     }
@@ -416,7 +416,7 @@ impl<'a> Stream<'a> {
         if !followed.outdated && (!fits || is_gone) {
             self.outdated
                 .push((table, if fits { "a partition was detached or dropped" } else { ALTERED_AGAIN }));
-            if !self.session.has_phases || followed.copied != Copied::All {
+            if followed.copied != Copied::All {
                 return Ok(None);
             }
             followed.outdated = true;

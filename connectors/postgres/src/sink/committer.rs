@@ -19,7 +19,7 @@ use conveyor_model::results::{ResultEpoch, target_emptied};
 use conveyor_model::sink::{Committer, Holdings, Refused, SinkContext, Staging};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Result, level};
+use conveyor_model::{Epoch, Error, Result};
 
 use super::cascades::{self, Event, Rows, Watch};
 use super::direct::Direct;
@@ -57,8 +57,6 @@ pub(super) struct Publisher {
     newest: Option<Epoch>,
     /// The next epoch, if the rows are a result.
     result: Option<ResultEpoch>,
-    /// The cluster tells it when to replace a result.
-    replaces: bool,
     pub(super) outage: Outage,
 }
 
@@ -77,7 +75,6 @@ impl Publisher {
             holder: None,
             newest: None,
             result: None,
-            replaces: false,
             outage: Outage::default(),
             settings,
             context,
@@ -393,10 +390,6 @@ impl Committer for Publisher {
         self.result = Some(epoch);
     }
 
-    fn set_level(&mut self, newest: u32) {
-        self.replaces = newest >= level::FIFTH;
-    }
-
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
         if !self.can_clear() {
             return Ok(None);
@@ -464,8 +457,7 @@ impl Committer for Publisher {
             self.settings.report_loss()?;
         }
         let table = &self.settings.table;
-        let is_replaced = self.replaces
-            && is_keyed_result(&self.context.schema)
+        let is_replaced = is_keyed_result(&self.context.schema)
             && result::is_replaceable(&connection, &self.settings, &self.context, entry.epoch.is_some())
                 .await?;
         if !has_written

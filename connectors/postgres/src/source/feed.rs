@@ -96,8 +96,6 @@ pub(crate) struct Feed {
     pub(crate) backlog: PolledBacklog,
     /// Identity of the next row.
     pub(crate) rows: u64,
-    /// The cluster's sinks understand [phases](crate::layout::Phase).
-    pub(crate) has_phases: bool,
     /// The key columns by which sinks apply the changes to tables, if any does. Empty if they are unknown.
     pub(crate) applied_by: Option<Vec<String>>,
     /// The next rows are sent while a snapshot is unfinished.

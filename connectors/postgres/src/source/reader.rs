@@ -13,7 +13,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::results::SourceTable;
 use conveyor_model::source::{Backlog, BacklogGauge, Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Position, Positions, Result, SplitState, level};
+use conveyor_model::{Epoch, Error, Position, Positions, Result, SplitState};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -44,7 +44,6 @@ pub(super) struct Reader {
     /// Backoff before the next task starts.
     pause: Duration,
     ended: bool,
-    has_phases: bool,
     applied_by: Option<Vec<String>>,
     in_snapshot: bool,
     is_between_commits: bool,
@@ -59,7 +58,6 @@ impl Reader {
     pub(super) fn new(settings: Settings, server: Arc<Server>, context: SourceContext) -> Result<Self> {
         let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
         let mut reader = Self {
-            has_phases: false,
             applied_by: None,
             in_snapshot: false,
             is_between_commits: false,
@@ -106,7 +104,6 @@ impl Reader {
             context: self.context.clone(),
             backlog: self.backlog.clone(),
             rows: 0,
-            has_phases: self.has_phases,
             applied_by: self.applied_by.clone(),
             in_snapshot: self.in_snapshot,
             is_between_commits: self.is_between_commits,
@@ -231,10 +228,6 @@ impl Source for Reader {
 
     fn unopened_event_time_us(&self) -> Option<i64> {
         self.in_snapshot.then_some(i64::MIN)
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.has_phases = newest >= level::FOURTH;
     }
 
     fn set_applied(&mut self, keys: Vec<String>) {

@@ -74,8 +74,6 @@ struct Reader {
     seen: Option<Seen>,
     failures: u64,
     saved: Option<Saved>,
-    /// The format level allows that.
-    can_save: bool,
     attributes: Vec<Attribute>,
     withholds_groups: bool,
     /// The last read was within the backlog of a queue without an order, which holds back the watermark.
@@ -137,7 +135,6 @@ pub(super) async fn open<S: Subscription>(
         seen,
         failures: 0,
         saved,
-        can_save: false,
         attributes,
         withholds_groups,
         is_catching_up,
@@ -165,7 +162,7 @@ impl Reader {
             seen.expire(inbox.acknowledged);
         }
         self.uncommitted_since.get_or_insert_with(Instant::now);
-        if self.can_save && self.seen.is_some() && messages.iter().any(|message| message.is_near_limit) {
+        if self.seen.is_some() && messages.iter().any(|message| message.is_near_limit) {
             self.set_saved(Some(Saved::new(first, messages, &self.attributes)));
             return Ok(Read::Idle);
         }
@@ -319,10 +316,6 @@ impl Source for Reader {
 
     fn has_record_changes(&self) -> bool {
         self.seen.as_ref().is_some_and(|seen| !seen.changes.is_empty())
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.can_save = newest >= conveyor_model::level::FIFTH;
     }
 
     fn take_originals(&mut self) -> Vec<(u64, bytes::Bytes)> {

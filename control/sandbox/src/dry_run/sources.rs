@@ -187,10 +187,6 @@ impl Source for Reader {
         self.source.has_input()
     }
 
-    fn set_level(&mut self, newest: u32) {
-        self.source.set_level(newest);
-    }
-
     fn set_waiting(&mut self, waiting: Waiting) {
         self.source.set_waiting(waiting);
     }

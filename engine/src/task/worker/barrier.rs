@@ -6,7 +6,7 @@ use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::{Idle, TaskAck};
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::RecordChange;
-use conveyor_model::{Epoch, Frame, Positions, Result, RowCounters, Watermark, level, planted};
+use conveyor_model::{Epoch, Frame, Positions, Result, RowCounters, Watermark, planted};
 use tokio::sync::watch;
 
 use super::Worker;
@@ -54,7 +54,7 @@ impl Worker {
         }
         self.refusals.none();
         // Snapshot only now: a step returns its changes once, and a refused epoch would lose them.
-        let mut states = self.chain.snapshot(self.shared.level >= level::SECOND);
+        let mut states = self.chain.snapshot();
         states.extend(self.inboxes.snapshot());
         if let Some(changes) = self.records.take() {
             let state = source_records::state(&changes, &self.shared.config.room)?;

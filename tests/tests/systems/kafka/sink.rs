@@ -14,7 +14,7 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext, Staging};
 use conveyor_model::waits::Waits;
-use conveyor_model::{Batch, Epoch, Incarnation, Kind, Origin, PipelineId, Result, level};
+use conveyor_model::{Batch, Epoch, Incarnation, Kind, Origin, PipelineId, Result};
 use conveyor_tests::kill::now;
 use conveyor_tests::servers::service::Service;
 use serde_json::{Value, json};
@@ -272,7 +272,6 @@ impl Driven {
 
     pub(super) async fn try_committer(self: &Arc<Self>, incarnation: u64) -> Result<Box<dyn Committer>> {
         let mut committer = connector().committer_staged(self.context(incarnation), self.clone()).await?;
-        committer.set_level(level::NEWEST);
         let holder = Holder {
             life: "life".into(),
             incarnation: Incarnation(incarnation),

@@ -216,20 +216,13 @@ impl Progress {
 
 impl Many {
     /// Updates a table's position to the catalog.
-    pub(in crate::changes) fn reconcile(
-        &self,
-        table: &Table,
-        at: &mut Progress,
-        has_phases: bool,
-        migration: Migration,
-    ) {
+    pub(in crate::changes) fn reconcile(&self, table: &Table, at: &mut Progress, migration: Migration) {
         let (listed, name, gone) = (&self.listing.tables[&table.oid], table.name.to_string(), at.gone.len());
         if !at.tables.contains_key(&name) {
             at.gone.retain(|gone| *gone != name);
         }
         let returns = at.gone.len() < gone;
-        let replaced =
-            at.tables.get(&name).filter(|of| has_phases && of.oid != table.oid && of.copied == Copied::All);
+        let replaced = at.tables.get(&name).filter(|of| of.oid != table.oid && of.copied == Copied::All);
         at.former.extend(replaced.map(|followed| (followed.oid, name)));
         let followed = at.of(table);
         followed.again |= returns;
@@ -255,7 +248,7 @@ impl Many {
                 before.difference(&now, table, listed)
             };
             if let Some(why) = why {
-                followed.copy_again(table, &why, has_phases && followed.oid == table.oid);
+                followed.copy_again(table, &why, followed.oid == table.oid);
                 followed.upserts = upserts;
             }
             followed.shape = (followed.copied != Copied::Nothing && !followed.outdated).then_some(now);

@@ -298,7 +298,7 @@ impl Builder<'_> {
             let connector = publish::connector(&self.components.registry, sink).ok()?;
             let rows =
                 if self.plan().mode == Mode::Job { connector.first_epoch_rows() } else { FIRST_EPOCH_ROWS };
-            connector.writes_at_commit_with(&sink.config, sink.delivery).then_some(rows)
+            connector.writes_at_commit(&sink.config, sink.delivery).then_some(rows)
         });
         rows.min().filter(|_| !conveyor_model::rebuild::is_rebuild(self.plan()))
     }
@@ -475,7 +475,7 @@ impl Builder<'_> {
                 incarnation: self.shared.incarnation,
                 task: id,
             };
-            match connector.open_staged(context, Arc::new(staging)).await {
+            match connector.open(context, Arc::new(staging)).await {
                 Ok(opened) => break opened,
                 Err(error) => tokio::time::sleep(backoff.after(error.at(&sink.name))?).await,
             }

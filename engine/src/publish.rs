@@ -13,9 +13,9 @@ use conveyor_model::facts::NodeFact;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
 use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
-use conveyor_model::rebuild::{self, is_rebuild};
+use conveyor_model::rebuild::{self, EarlierOutput, Replacement, is_rebuild};
 use conveyor_model::results::target_emptied;
-use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, SinkConnector, SinkContext, missing_ability};
 use conveyor_model::state::StateStore;
 use conveyor_model::trash::Retention;
 use conveyor_model::waits::Waits;
@@ -71,18 +71,22 @@ impl Target {
         Backoff::new(self.retry).told(self.waits.place())
     }
 
+    /// What the commit of a rebuild has done to the earlier output.
+    fn replacement(&mut self) -> Option<Replacement> {
+        Some(self.committer.as_rebuildable()?.replacement())
+    }
+
     /// Applies this sink's part of a committed epoch, with retries.
     async fn publish(&mut self, plan: &Plan, manifest: &Manifest) -> Result<()> {
-        if let Some(result) = result_epoch(plan, &self.node, manifest) {
+        if let Some(result) = result_epoch(plan, &self.node, manifest)
+            && let Some(target) = self.committer.as_result_target()
+        {
             // If the target does not answer, the commit reports that.
-            if self.has_result
-                && !result.is_whole
-                && matches!(self.committer.is_empty().await, Ok(Some(true)))
-            {
+            if self.has_result && !result.is_whole && matches!(target.is_empty().await, Ok(true)) {
                 return Err(target_emptied().at(&self.name));
             }
             self.has_result = result.rows > 0;
-            self.committer.set_result(result);
+            target.set_result(result);
         }
         let staged = manifest.staged(&self.node);
         let mut backoff = self.backoff();
@@ -95,18 +99,23 @@ impl Target {
         let replays = undone_replays(manifest);
         while rolls_back
             && !replays.is_empty()
-            && let Err(error) = self.committer.remove_replayed(&replays).await
+            && let Some(target) = self.committer.as_revertible()
+            && let Err(error) = target.remove_replayed(&replays).await
         {
             tokio::time::sleep(backoff.after(error.at(&self.name))?).await;
         }
         while let Some(after) = restored.filter(|after| *after < manifest.epoch && rolls_back)
-            && let Err(error) = self.committer.remove_between(after, manifest.epoch).await
+            && let Some(target) = self.committer.as_revertible()
+            && let Err(error) = target.remove_between(after, manifest.epoch).await
         {
             tokio::time::sleep(backoff.after(error.at(&self.name))?).await;
         }
         let is_last = manifest.finished && restored.is_none();
-        if is_last && is_report {
-            self.committer.replace_before(manifest.incarnation);
+        if is_last
+            && is_report
+            && let Some(target) = self.committer.as_revertible()
+        {
+            target.replace_before(manifest.incarnation);
         }
         pass(failpoints::PUBLISH_SINK_BEFORE)?;
         while let Err(error) = self.committer.commit(manifest.epoch, &staged, is_last).await {
@@ -144,7 +153,7 @@ pub(crate) fn context(
     subtask: u32,
     clock: Arc<dyn Clock>,
 ) -> SinkContext {
-    let mut config = rebuild::sink_config(plan, sink, registry, part.holder());
+    let mut config = sink.config.clone();
     let copied = conveyor_model::replica::copied_source(plan, node);
     let mut sources = plan.sources().map(|(_, source)| source);
     let source = copied.or(sources.next().filter(|_| sources.next().is_none()));
@@ -162,23 +171,41 @@ pub(crate) fn context(
         subtask,
         parallelism: node.parallelism,
         forgotten: part.forgotten,
+        rebuild: rebuild::for_sink(plan, sink, registry, part.holder()),
+        earlier_output: rebuild::earlier_output(plan, sink, registry),
         clock,
     }
 }
 
-/// Keeps a reset from replacing output for which it was not ordered, or whose source cannot be read again.
-async fn limit_reset(
-    committer: &mut dyn Committer,
-    reset: Epoch,
+/// What the committer of a sink is to do with its earlier output. A reset replaces only the output for which it was ordered.
+async fn earlier_output(
     plan: &Plan,
-    (node, sink): (&Node, &SinkPlan),
+    sink: &SinkPlan,
+    part: &Portion,
     components: &EngineComponents,
-) -> Result<()> {
-    let targets = components.state.reset_targets(&plan.pipeline, reset).await?;
-    if targets.is_some_and(|targets| !targets.covers(sink, &components.registry)) {
-        committer.keep_earlier_output();
+) -> Result<EarlierOutput> {
+    let EngineComponents { registry, state, .. } = components;
+    let mut earlier = rebuild::earlier_output(plan, sink, registry);
+    // An earlier plan's shorter retention must not purge what the running plan keeps.
+    earlier.trash_retention = Retention::of(&part.plan);
+    if let Some(reset) = part.forgotten.filter(|_| !is_rebuild(plan)) {
+        let targets = state.reset_targets(&plan.pipeline, reset).await?;
+        earlier.must_stay = targets.is_some_and(|targets| !targets.covers(sink, registry));
+        let superseded = state.superseded(&plan.pipeline).await?;
+        earlier.is_superseded =
+            superseded.is_some_and(|output| output.covers(reset, part.incarnation, &sink.name));
     }
-    if let Some(source) = conveyor_epoch::reset::one_time_source(plan, node, &components.registry)
+    Ok(earlier)
+}
+
+/// Keeps a reset from replacing output whose source cannot be read again.
+async fn check_replaced_rows(
+    committer: &mut dyn Committer,
+    plan: &Plan,
+    node: &Node,
+    registry: &Registry,
+) -> Result<()> {
+    if let Some(source) = conveyor_epoch::reset::one_time_source(plan, node, registry)
         && let Some(held) = committer.holdings().await?.filter(|held| held.replaced)
     {
         conveyor_epoch::reset::check_replace(source, &held.place, held.rows.saturating_sub(held.new))?;
@@ -203,31 +230,35 @@ impl Publisher {
         for (node, sink) in plan.sinks().filter(|(node, _)| share.contains(&node.name)) {
             let connector = connector(registry, sink)?;
             let last_result = LastResult::read(components, plan, sink).await?;
+            let earlier_output = earlier_output(plan, sink, part, components).await?;
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
                 let mut context = context(registry, plan, node, sink, part, 0, clock.clone());
-                last_result.add_to(&mut context.config);
+                context.earlier_output = earlier_output;
+                if let Some(rebuild) = &mut context.rebuild {
+                    last_result.add_to(rebuild);
+                }
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),
                     incarnation: part.incarnation,
                     task: TaskId { node: node.id, subtask: 0 },
                 };
-                match connector.committer_staged(context, Arc::new(staging)).await {
+                match connector.committer(context, Arc::new(staging)).await {
                     Ok(committer) => break committer,
                     Err(error) => tokio::time::sleep(backoff.after(error.at(&sink.name))?).await,
                 }
             };
             committer.set_waiting(waits.place());
-            // An earlier plan's shorter retention must not purge what the running plan keeps.
-            committer.set_trash_retention(Retention::of(&part.plan));
-            if let Some(reset) = part.forgotten.filter(|_| !is_rebuild(plan)) {
-                limit_reset(committer.as_mut(), reset, plan, (node, sink), components).await?;
-                let superseded = components.state.superseded(&plan.pipeline).await?;
-                if superseded.is_some_and(|output| output.covers(reset, part.incarnation, &sink.name)) {
-                    committer.supersede_earlier_output();
-                }
+            if connector.can_roll_back(&sink.config)
+                && !is_rebuild(plan)
+                && committer.as_revertible().is_none()
+            {
+                return Err(missing_ability(sink, "Revertible"));
+            }
+            if part.forgotten.is_some() && !is_rebuild(plan) {
+                check_replaced_rows(committer.as_mut(), plan, node, registry).await?;
             }
             let meters = metrics.sink_meters(&node.name);
             let (node, name) = (node.name.clone(), sink.name.clone());
@@ -384,7 +415,7 @@ impl Publisher {
             // Concurrently, so that a slow or unavailable target does not delay the others.
             try_join_all(self.sinks.iter_mut().map(|target| target.publish(&self.plan, manifest))).await?;
             for target in &mut self.sinks {
-                let receipt = target.committer.receipt();
+                let receipt = target.committer.as_rebuildable().and_then(|rebuilt| rebuilt.receipt());
                 let replaced = target.last_result.replace(
                     self.state.as_ref(),
                     &manifest.pipeline,
@@ -409,7 +440,9 @@ impl Publisher {
     pub(crate) async fn discard(&mut self, failed: Option<&Manifest>) {
         for target in &mut self.sinks {
             let staged = failed.map(|manifest| manifest.staged(&target.node)).unwrap_or_default();
-            if let Err(error) = target.committer.discard(&staged).await {
+            if let Some(rebuilt) = target.committer.as_rebuildable()
+                && let Err(error) = rebuilt.discard(&staged).await
+            {
                 tracing::warn!(%error, sink = %target.name, "output that will not be published could not be deleted");
             }
         }
@@ -420,14 +453,14 @@ impl Publisher {
     /// own is either.
     async fn sweep(&mut self, manifest: &Manifest) {
         let ours = manifest.incarnation == self.incarnation;
-        let Some(dlq) = self.dlq.as_ref().filter(|_| ours && (!self.swept || manifest.finished)) else {
+        let Some(dlq) = self.dlq.clone().filter(|_| ours && (!self.swept || manifest.finished)) else {
             return;
         };
         self.swept = true;
         if manifest.finished
             && is_rebuild(&self.plan)
-            && let Err(error) =
-                dlq.end_rebuild(&manifest.pipeline, &self.life, &self.ended_run(manifest)).await
+            && let run = self.ended_run(manifest)
+            && let Err(error) = dlq.end_rebuild(&manifest.pipeline, &self.life, &run).await
         {
             tracing::warn!(%error, "dead letters of earlier runs could not be deleted; the next run will retry");
         }

@@ -198,7 +198,7 @@ pub const SERVICE_UNAVAILABLE: &str = "service-unavailable";
 pub const SETTING_VALUE: &str = "setting-value";
 /// The settings of a connector, format or object store are invalid. (input)
 pub const SETTINGS_INVALID: &str = "settings-invalid";
-/// The sink connector implements neither `open` nor `open_staged`, or lacks a matching committer. (failed)
+/// The sink connector lacks `open` or `committer`, or its committer lacks an ability that the connector promises. (failed)
 pub const SINK_NOT_OPENED: &str = "sink-not-opened";
 /// Rows cannot be staged, or staged rows cannot be read. (corrupt, failed)
 pub const STAGED_ROWS: &str = "staged-rows";

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::connector::Registry;
-use crate::facts::{ConfigFact, PlanKind};
+use crate::facts::PlanKind;
 pub use crate::facts::{Rebuild, Receipt};
 use crate::hash::fnv1a;
 use crate::input_files::InputFiles;
@@ -59,25 +59,6 @@ impl Support {
 }
 
 impl Rebuild {
-    /// Reads it from [`SinkContext::config`](crate::sink::SinkContext::config); `None` outside a rebuild.
-    pub fn of(config: &Value) -> Option<Self> {
-        ConfigFact::REBUILD.get(config)
-    }
-
-    /// Adds what the store knows about the last result to the settings of a committer, if they are those of a rebuild.
-    pub fn set_last_result(config: &mut Value, has_lost_files: bool, receipt: Option<Receipt>) {
-        if let Some(rebuild) = Self::of(config) {
-            ConfigFact::REBUILD.set(config, &Self { has_lost_files, receipt, ..rebuild });
-        }
-    }
-
-    /// Adds [`Self::input_files`] in the same way.
-    pub fn set_input_files(config: &mut Value, input_files: InputFiles) {
-        if let Some(rebuild) = Self::of(config) {
-            ConfigFact::REBUILD.set(config, &Self { input_files, ..rebuild });
-        }
-    }
-
     /// Why the input of this run may lack rows of the earlier result.
     pub fn input_gap(&self) -> Option<InputGap> {
         if self.reads_deliveries {
@@ -121,11 +102,6 @@ impl InputGap {
     }
 }
 
-/// Whether [`SinkContext::config`](crate::sink::SinkContext::config) is that of a job with `onReset: replace`.
-pub fn reset_replaces(config: &Value) -> bool {
-    ConfigFact::RESET_REPLACES.get(config) == Some(true)
-}
-
 /// Whether a plan has a sink whose earlier rows a reset replaces only with `onReset: replace`.
 pub fn depends_on_reset_setting(plan: &Plan, registry: &Registry) -> bool {
     let appends = |sink: &SinkPlan| {
@@ -148,18 +124,40 @@ pub fn can_take_back(plan: &Plan, registry: &Registry) -> bool {
         })
 }
 
-/// The settings with which a sink is opened. Only a sink that can replace rows gets further keys.
-pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder) -> Value {
-    let mut config = sink.config.clone();
+/// What a sink is to do with the output of earlier runs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct EarlierOutput {
+    /// The job has `onReset: replace`, and the sink can replace rows. False in a rebuild.
+    pub reset_replaces: bool,
+    /// The last reset was ordered for other targets, so the output from before it must stay. Only a committer learns this.
+    pub must_stay: bool,
+    /// The sources have all input of the output from before the last reset, so replacing it needs no [trash](crate::trash). This does
+    /// not apply to [`clear`](crate::sink::Resettable::clear). Only a committer learns this.
+    pub is_superseded: bool,
+    /// How long removed output stays in the trash.
+    pub trash_retention: Retention,
+}
+
+/// What a plan says about the earlier output of one of its sinks.
+pub fn earlier_output(plan: &Plan, sink: &SinkPlan, registry: &Registry) -> EarlierOutput {
     let can_replace = Support::of(sink, registry).can_replace();
-    if can_replace && is_rebuild(plan) {
+    EarlierOutput {
+        reset_replaces: can_replace && !is_rebuild(plan) && plan.facts().reset_replaces,
+        trash_retention: Retention::of(plan),
+        ..EarlierOutput::default()
+    }
+}
+
+/// What a sink learns about a rebuild. `None` if the plan is none, or the sink cannot replace rows.
+pub fn for_sink(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder) -> Option<Rebuild> {
+    (Support::of(sink, registry).can_replace() && is_rebuild(plan)).then(|| {
         let sources = plan.sources().map(|(_, source)| (&source.connector, &source.config));
         let all = sources.chain(plan.lookups.values().map(|lookup| (&lookup.connector, &lookup.config)));
         let inputs = all.filter(|(connector, _)| **connector == sink.connector).map(|(_, of)| of.clone());
         let siblings =
             plan.sinks().filter(|(_, other)| other.name != sink.name && other.connector == sink.connector);
         let siblings = siblings.map(|(_, other)| (other.name.clone(), other.config.clone())).collect();
-        let rebuild = Rebuild {
+        Rebuild {
             by,
             inputs: inputs.collect(),
             siblings,
@@ -172,12 +170,8 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             has_lost_files: false,
             input_files: InputFiles::default(),
             receipt: None,
-        };
-        ConfigFact::REBUILD.set(&mut config, &rebuild);
-    } else if can_replace && plan.facts().reset_replaces {
-        ConfigFact::RESET_REPLACES.set(&mut config, &true);
-    }
-    config
+        }
+    })
 }
 
 fn any_source(plan: &Plan, registry: &Registry, test: fn(&dyn SourceConnector, &Value) -> bool) -> bool {
@@ -314,7 +308,7 @@ impl Claim {
     }
 }
 
-/// The number of rows that [`Committer::clear`](crate::sink::Committer::clear) would delete.
+/// The number of rows that [`Resettable::clear`](crate::sink::Resettable::clear) would delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Clearable {

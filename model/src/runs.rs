@@ -50,7 +50,7 @@ pub enum WriteMode {
     Append,
     /// A row replaces the one with the same key.
     Upsert,
-    /// It can replace all of them: see [`Committer::replace_before`](crate::sink::Committer::replace_before).
+    /// It can replace all of them: see [`Revertible::replace_before`](crate::sink::Revertible::replace_before).
     Replace,
 }
 

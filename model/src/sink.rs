@@ -1,5 +1,6 @@
 //! Traits for sinks. Rows are staged, and become visible only after their epoch commits.
 
+mod abilities;
 mod committer;
 mod staging;
 
@@ -8,13 +9,16 @@ use std::sync::Arc;
 use arrow_schema::{Field, SchemaRef};
 use async_trait::async_trait;
 
-pub use self::committer::{Committer, Holdings};
+pub use self::abilities::{
+    CommitterAbilities, Countable, Holdings, Rebuildable, Resettable, ResultTarget, Revertible,
+};
+pub use self::committer::Committer;
 pub use self::staging::{NoStaging, Staging};
 use crate::connector::{ConnectorSpec, Descriptor, Probe, released, wrapped};
 use crate::dead_letter::RowError;
 use crate::manifest::StagedRef;
-use crate::plan::{Delivery, Mode, Retry};
-use crate::rebuild::Support;
+use crate::plan::{Delivery, Mode, Retry, SinkPlan};
+use crate::rebuild::{EarlierOutput, Rebuild, Support};
 use crate::runs::WriteMode;
 use crate::service::ServiceRef;
 use crate::waits::Waiting;
@@ -130,6 +134,10 @@ pub struct SinkContext {
     pub parallelism: u32,
     /// The last epoch committed before a reset. Output up to it remains in the target but does not belong to this run.
     pub forgotten: Option<Epoch>,
+    /// Set in a [rebuild](crate::rebuild), for a sink that can replace rows.
+    pub rebuild: Option<Rebuild>,
+    /// What becomes of the output of earlier runs.
+    pub earlier_output: EarlierOutput,
     /// The clock.
     pub clock: Arc<dyn Clock>,
 }
@@ -167,19 +175,8 @@ pub trait SinkConnector: Send + Sync {
         Ok(request.config.clone())
     }
 
-    /// The strongest delivery guarantee it supports; `plan` reports when that is weaker than requested.
-    fn delivery(&self) -> Delivery;
-
-    /// Like [`SinkConnector::delivery`], where that depends on the planned settings.
-    fn delivery_with(&self, _config: &serde_json::Value) -> Delivery {
-        self.delivery()
-    }
-
-    /// Whether its committer sends the rows, so that a commit takes longer the more rows it has. The engine
-    /// then limits epochs to what the target takes in part of a checkpoint interval.
-    fn writes_at_commit(&self, _delivery: Delivery) -> bool {
-        false
-    }
+    /// The strongest delivery guarantee it supports with these settings; `plan` reports when that is weaker than requested.
+    fn delivery(&self, config: &serde_json::Value) -> Delivery;
 
     /// For a sink that writes at the commit: the rows that each source task of a job may read before the first commit has shown the
     /// target's speed. A target that is made for large inserts can start higher.
@@ -187,9 +184,10 @@ pub trait SinkConnector: Send + Sync {
         crate::progress::FIRST_EPOCH_ROWS
     }
 
-    /// The same for a connector in which that depends on the settings.
-    fn writes_at_commit_with(&self, _config: &serde_json::Value, delivery: Delivery) -> bool {
-        self.writes_at_commit(delivery)
+    /// Whether its committer sends the rows, so that a commit takes longer the more rows it has. The engine
+    /// then limits epochs to what the target takes in part of a checkpoint interval.
+    fn writes_at_commit(&self, _config: &serde_json::Value, _delivery: Delivery) -> bool {
+        false
     }
 
     /// The checkpoint interval below which `plan` warns of a stream, because each commit burdens the target.
@@ -240,7 +238,7 @@ pub trait SinkConnector: Send + Sync {
         false
     }
 
-    /// Whether [`Committer::remove_between`] removes its rows.
+    /// Whether [`Revertible::remove_between`] removes its rows. Its committer must then have that ability.
     fn can_roll_back(&self, _config: &serde_json::Value) -> bool {
         false
     }
@@ -335,14 +333,7 @@ pub trait SinkConnector: Send + Sync {
     }
 
     /// Estimates the memory that a subtask buffers, excluding rows in flight to it.
-    fn memory_estimate(&self, config: &serde_json::Value) -> Held {
-        #[expect(deprecated, reason = "connectors may implement the old name")]
-        self.holds(config)
-    }
-
-    /// The old name of [`Self::memory_estimate`].
-    #[deprecated(note = "renamed to `memory_estimate`")]
-    fn holds(&self, _config: &serde_json::Value) -> Held {
+    fn memory_estimate(&self, _config: &serde_json::Value) -> Held {
         Held::default()
     }
 
@@ -373,47 +364,37 @@ pub trait SinkConnector: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Opens one subtask. Sinks that use `Staging` implement [`SinkConnector::open_staged`] instead.
-    ///
-    /// # Errors
-    /// If the target is not writable.
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        Err(not_opened(self.spec(), &context))
-    }
-
-    /// Opens the committer of a sink; as for [`SinkConnector::open`].
-    ///
-    /// # Errors
-    /// When the target cannot be reached.
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
-        Err(not_opened(self.spec(), &context))
-    }
-
     /// Opens one subtask that may stage rows in `staging`.
     ///
     /// # Errors
-    /// As for `open`.
-    async fn open_staged(&self, context: SinkContext, _staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
-        self.open(context).await
+    /// If the target is not writable.
+    async fn open(&self, context: SinkContext, _staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+        Err(not_opened(self.spec(), &context))
     }
 
     /// Opens the committer of a sink whose subtasks stage rows in `staging`.
     ///
     /// # Errors
-    /// As for `committer`.
-    async fn committer_staged(
+    /// If the target cannot be reached.
+    async fn committer(
         &self,
         context: SinkContext,
         _staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        self.committer(context).await
+        Err(not_opened(self.spec(), &context))
     }
 }
 
+/// The error for a sink whose connector has promised what its committer cannot do. `ability` names the trait.
+pub fn missing_ability(sink: &SinkPlan, ability: &str) -> Error {
+    let why = format!("the committer of the connector `{}` lacks the ability `{ability}`", sink.connector);
+    Error::runtime(codes::SINK_NOT_OPENED, why)
+        .at(&sink.name)
+        .because("the connector says that it can remove rows, which would stay in the target")
+        .help(format!("implement `{ability}`, and return it through `Committer::abilities`"))
+}
+
 fn not_opened(spec: &ConnectorSpec, context: &SinkContext) -> Error {
-    let why = format!(
-        "the sink connector `{}` implements neither `open` nor `open_staged`, or has no matching committer",
-        spec.name
-    );
+    let why = format!("the sink connector `{}` does not implement both `open` and `committer`", spec.name);
     Error::runtime(codes::SINK_NOT_OPENED, why).at(&context.name)
 }

@@ -170,8 +170,8 @@ impl SinkConnector for Wrapper {
         self.0.spec()
     }
 
-    fn delivery(&self) -> Delivery {
-        self.0.delivery()
+    fn delivery(&self, config: &Value) -> Delivery {
+        self.0.delivery(config)
     }
 
     fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {

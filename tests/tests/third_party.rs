@@ -149,7 +149,7 @@ impl SinkConnector for Memory {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -157,12 +157,12 @@ impl SinkConnector for Memory {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let prefix = format!("{}-{}", context.incarnation.0, context.subtask);
         Ok(Box::new(MemorySink { table: self.table.clone(), prefix, rows: Vec::new(), bytes: 0 }))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         let mut table = self.table.lock().expect("no holder panics");
         table.incarnation = table.incarnation.max(context.incarnation);
         let (table, incarnation) = (self.table.clone(), context.incarnation);
@@ -241,7 +241,7 @@ impl SinkConnector for Database {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -249,15 +249,11 @@ impl SinkConnector for Database {
         Ok(())
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(self.connect(&context, staging)))
     }
 
-    async fn committer_staged(
-        &self,
-        context: SinkContext,
-        staging: Arc<dyn Staging>,
-    ) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         let mut table = self.0.lock().expect("no holder panics");
         table.incarnation = table.incarnation.max(context.incarnation);
         drop(table);

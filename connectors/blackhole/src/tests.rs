@@ -5,7 +5,7 @@ use std::sync::Arc;
 use conveyor_connector_sdk::conformance::fixtures::{batches, rows};
 use conveyor_connector_sdk::conformance::{SinkCase, TestClock, check_sink};
 use conveyor_model::plan::Mode;
-use conveyor_model::sink::SinkConnector;
+use conveyor_model::sink::{NoStaging, SinkConnector};
 use serde_json::json;
 
 use crate::Blackhole;
@@ -35,8 +35,10 @@ async fn a_black_hole_takes_only_so_much_a_second() {
         subtask: 0,
         parallelism: 1,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
-    let mut hole = Blackhole.open(context).await.unwrap();
+    let mut hole = Blackhole.open(context, Arc::new(NoStaging)).await.unwrap();
     let began = tokio::time::Instant::now();
     for _ in 0..5 {
         let ids = conveyor_model::origin::RowIds::Range { start: 0, len: 100 };

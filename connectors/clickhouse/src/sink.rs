@@ -30,7 +30,7 @@ use conveyor_connector_sdk::tables::{self, CHANGE};
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode, SourcePlan};
-use conveyor_model::rebuild::{Rebuild, Support};
+use conveyor_model::rebuild::Support;
 use conveyor_model::replica::{self, ReplicaSink, TableReader};
 use conveyor_model::sink::{Committer, Held, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Result, runs};
@@ -152,7 +152,7 @@ impl TypedSink for TableSink {
     async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
         let client = config.server.client()?;
         let version: String = client.value("SELECT version()").await?;
-        let is_rebuild = config.existing.is_some() || Rebuild::of(&request.config).is_some();
+        let is_rebuild = config.existing.is_some();
         grants::check(&client, &config, is_rebuild).await?;
         let (table, limit) = check(&config, &request.schema, request.delivery).await?;
         Ok(Probe::of(
@@ -169,7 +169,7 @@ impl TypedSink for TableSink {
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Sink>> {
         // The committer of a rebuild has checked the table.
-        if Rebuild::of(&context.config).is_none()
+        if context.rebuild.is_none()
             && context.subtask == 0
             && let (_, Some(limit)) = check(&config, &context.schema, context.delivery).await?
         {
@@ -184,7 +184,7 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let rebuild = Rebuild::of(&context.config);
+        let rebuild = context.rebuild.clone();
         let publisher = committer::Publisher::new(config, context, staging)?;
         Ok(match rebuild {
             Some(rebuild) => Box::new(rebuild::Replacer::new(publisher, rebuild)),
@@ -198,7 +198,7 @@ impl ReplicaSink for TableSink {
     async fn weaker_guarantee(&self, request: &SinkRequest) -> Result<Option<String>> {
         let (_, limit) =
             check(&Config::from_config(&request.config)?, &request.schema, request.delivery).await?;
-        Ok(limit.filter(|_| Rebuild::of(&request.config).is_none()))
+        Ok(limit)
     }
 
     async fn narrower_columns(&self, request: &SinkRequest) -> Result<Vec<String>> {

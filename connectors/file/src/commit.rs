@@ -23,8 +23,9 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::secret::Secrets;
-use conveyor_model::sink::{Committer, Holdings, SinkContext};
-use conveyor_model::trash::Retention;
+use conveyor_model::sink::{
+    Committer, CommitterAbilities, Countable, Holdings, Resettable, Revertible, SinkContext,
+};
 use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result};
 use conveyor_objects::Pieces;
 
@@ -51,14 +52,8 @@ pub(crate) struct FileCommitter {
     cleaned: bool,
     /// Whether the files that this run replaces have been recorded.
     noted: bool,
-    /// See [`Committer::replace_before`].
+    /// See [`Revertible::replace_before`].
     replace_before: Option<Incarnation>,
-    /// See [`Committer::keep_earlier_output`].
-    keeps_earlier: bool,
-    /// See [`Committer::supersede_earlier_output`].
-    supersedes_earlier: bool,
-    /// See [`Committer::set_trash_retention`].
-    retention: Retention,
 }
 
 impl FileCommitter {
@@ -81,9 +76,6 @@ impl FileCommitter {
             cleaned: false,
             noted: false,
             replace_before: None,
-            keeps_earlier: false,
-            supersedes_earlier: false,
-            retention: Retention::default(),
         })
     }
 
@@ -338,47 +330,6 @@ impl Committer for FileCommitter {
         self.ledger.start_over()
     }
 
-    async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        // Without a ledger, file ownership is unknown.
-        if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {
-            return Ok(None);
-        }
-        self.held().await.map(Some).map_err(|e| e.at(&self.context.name))
-    }
-
-    async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        let Some(files) = self.own_files().await? else { return Ok(None) };
-        Ok(Some(Clearable::Listed(self.held().await?.rows.max(files.len() as u64))))
-    }
-
-    async fn clear(&mut self) -> Result<()> {
-        self.remove_output().await
-    }
-
-    async fn remove_between(&mut self, after: Epoch, before: Epoch) -> Result<()> {
-        self.roll_back(after, before).await
-    }
-
-    async fn remove_replayed(&mut self, replays: &[PipelineId]) -> Result<()> {
-        self.undo_replays(replays).await
-    }
-
-    fn replace_before(&mut self, incarnation: Incarnation) {
-        self.replace_before = Some(incarnation);
-    }
-
-    fn keep_earlier_output(&mut self) {
-        self.keeps_earlier = true;
-    }
-
-    fn supersede_earlier_output(&mut self) {
-        self.supersedes_earlier = true;
-    }
-
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.retention = retention;
-    }
-
     async fn other_sinks(&mut self) -> Vec<String> {
         let names = published::ledgers(&self.target).await.unwrap_or_default();
         let writers = names.iter().filter_map(|name| Layout::writer(name));
@@ -398,10 +349,70 @@ impl Committer for FileCommitter {
         Ok(())
     }
 
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()> {
         if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() && !last {
             return Ok(());
         }
         self.apply(epoch, staged, last).await.map_err(|e| e.at(&self.context.name))
+    }
+}
+
+impl CommitterAbilities for FileCommitter {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
+        Some(self)
+    }
+
+    fn as_revertible(&mut self) -> Option<&mut dyn Revertible> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for FileCommitter {
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        // Without a ledger, file ownership is unknown.
+        if self.context.delivery == Delivery::AtLeastOnce && self.plan.single.is_none() {
+            return Ok(None);
+        }
+        self.held().await.map(Some).map_err(|e| e.at(&self.context.name))
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        let Some(files) = self.own_files().await? else { return Ok(None) };
+        Ok(Some(Clearable::Listed(self.held().await?.rows.max(files.len() as u64))))
+    }
+}
+
+#[async_trait]
+impl Resettable for FileCommitter {
+    fn has_partial_commit(&self) -> bool {
+        false
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        self.remove_output().await
+    }
+}
+
+#[async_trait]
+impl Revertible for FileCommitter {
+    async fn remove_replayed(&mut self, replays: &[PipelineId]) -> Result<()> {
+        self.undo_replays(replays).await
+    }
+
+    async fn remove_between(&mut self, after: Epoch, before: Epoch) -> Result<()> {
+        self.roll_back(after, before).await
+    }
+
+    fn replace_before(&mut self, incarnation: Incarnation) {
+        self.replace_before = Some(incarnation);
     }
 }

@@ -8,7 +8,7 @@ use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, Ty
 use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::message::MessageSink;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::rebuild::{Rebuild, Support};
+use conveyor_model::rebuild::Support;
 use conveyor_model::runs::WriteMode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::settings::ConnectorSettings as _;
@@ -101,7 +101,7 @@ impl TypedSink for FileSinkConnector {
         _: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
         let name = context.name.clone();
-        let rebuild = Rebuild::of(&context.config);
+        let rebuild = context.rebuild.clone();
         let committer = FileCommitter::open(config, context, &*self.secrets).map_err(|e| e.at(name))?;
         Ok(match rebuild {
             Some(rebuild) => Box::new(Replacer::new(committer, rebuild)),

@@ -13,7 +13,7 @@ use conveyor_connector_sdk::conformance::TestClock;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{SinkConnector, SinkContext};
+use conveyor_model::sink::{NoStaging, SinkConnector, SinkContext};
 use conveyor_model::{Batch, Epoch, Incarnation, Origin, PipelineId};
 use futures::FutureExt;
 use serde_json::json;
@@ -42,6 +42,8 @@ fn context(path: &str, incarnation: u64) -> SinkContext {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     }
 }
 
@@ -55,13 +57,13 @@ struct Log {
 /// One run of the process, ended by an error or a panic.
 async fn live(path: &str, incarnation: u64, log: &mut Log) -> conveyor_model::Result<()> {
     let connector = FileSinkConnector::default();
-    let mut committer = connector.committer(context(path, incarnation)).await?;
+    let mut committer = connector.committer(context(path, incarnation), Arc::new(NoStaging)).await?;
     let mut next = 1;
     if let Some((epoch, staged)) = &log.committed {
         committer.commit(Epoch(*epoch), staged, *epoch == EPOCHS).await?;
         next = epoch + 1;
     }
-    let mut sink = connector.open(context(path, incarnation)).await?;
+    let mut sink = connector.open(context(path, incarnation), Arc::new(NoStaging)).await?;
     for epoch in next..=EPOCHS {
         assert!(sink.write(rows(epoch)).await?.is_empty());
         let staged = sink.prepare(Epoch(epoch)).await?;

@@ -32,7 +32,7 @@ use conveyor_connector_sdk::tables::{self, CHANGE};
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode, SourcePlan};
-use conveyor_model::rebuild::{Rebuild, Support};
+use conveyor_model::rebuild::Support;
 use conveyor_model::replica::{self, ReplicaSink, TableReader};
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Result, runs};
@@ -159,7 +159,7 @@ impl TypedSink for TableSink {
     ) -> Result<Box<dyn Sink>> {
         let target = Target::new(config, context.schema.clone())?;
         Ok(match target.config.mode {
-            WriteMode::Append if Rebuild::of(&context.config).is_some() => Box::new(
+            WriteMode::Append if context.rebuild.is_some() => Box::new(
                 append::Appender::new(rebuild::tables(&target).await?.1, &context.schema, staging)?
                     .labelled(rebuild::label),
             ),
@@ -176,7 +176,7 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let rebuild = Rebuild::of(&context.config);
+        let rebuild = context.rebuild.clone();
         let context =
             if rebuild.is_some() { SinkContext { name: replace::SINK.into(), ..context } } else { context };
         let publisher =

@@ -39,7 +39,7 @@ use conveyor_connector_sdk::tables::PLACEHOLDER;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::rebuild::{Rebuild, Support};
+use conveyor_model::rebuild::Support;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::runs;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
@@ -398,7 +398,7 @@ impl TypedSink for PostgresSink {
         mut context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let (rebuild, mut settings) = (Rebuild::of(&context.config), Settings::new(config)?);
+        let (rebuild, mut settings) = (context.rebuild.clone(), Settings::new(config)?);
         spelling::follow_table(&mut settings, &mut context.schema).await?;
         let publisher = committer::Publisher::open(settings, context, staging).await?;
         Ok(match rebuild {

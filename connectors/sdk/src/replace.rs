@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::rebuild::{Support, reset_replaces};
+use conveyor_model::rebuild::Support;
 use conveyor_model::settings::Settings;
 use conveyor_model::sink::{Holdings, SinkContext};
 use conveyor_model::{Error, Result};
@@ -86,7 +86,7 @@ pub fn start_over(table: impl Display) -> String {
     )
 }
 
-/// The [holdings](conveyor_model::sink::Committer::holdings) of a table, which are known only if it `is_empty`. That is asked only for a job
+/// The [holdings](conveyor_model::sink::Countable::holdings) of a table, which are known only if it `is_empty`. That is asked only for a job
 /// with `onReset: replace`, because other pipelines may fill a table that its readers empty on purpose.
 ///
 /// # Errors
@@ -97,6 +97,6 @@ pub async fn holdings(
     is_empty: impl Future<Output = Result<bool>>,
 ) -> Result<Option<Holdings>> {
     let place = format!("the table {table}");
-    Ok((reset_replaces(&context.config) && is_empty.await?)
+    Ok((context.earlier_output.reset_replaces && is_empty.await?)
         .then(|| Holdings { place, ..Holdings::default() }))
 }

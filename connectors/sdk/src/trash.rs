@@ -113,11 +113,16 @@ impl<T: TableTrash> Trash for Opened<T> {
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Policy {
-    /// See [`Committer::set_trash_retention`](conveyor_model::sink::Committer::set_trash_retention).
+    /// See [`EarlierOutput::trash_retention`](conveyor_model::rebuild::EarlierOutput::trash_retention).
     pub retention: Retention,
 }
 
 impl Policy {
+    /// That of a sink's pipeline.
+    pub fn of(context: &SinkContext) -> Self {
+        Self { retention: context.earlier_output.trash_retention }
+    }
+
     /// The record of a new entry whose rows are not counted yet; `None` if they are to be deleted.
     pub fn record(
         self,

@@ -240,15 +240,11 @@ impl SinkConnector for Connector {
         Ok(planned(protocol.adapter().describe_sink(&service, request).await?, protocol))
     }
 
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-
-    fn delivery_with(&self, config: &Value) -> Delivery {
+    fn delivery(&self, config: &Value) -> Delivery {
         if config["ledger"] == true { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
     }
 
-    fn writes_at_commit(&self, delivery: Delivery) -> bool {
+    fn writes_at_commit(&self, _: &Value, delivery: Delivery) -> bool {
         delivery == Delivery::ExactlyOnce
     }
 
@@ -282,17 +278,13 @@ impl SinkConnector for Connector {
         Ok(Probe::of([if planned["ledger"] == true { "keeps a ledger" } else { "keeps no ledger" }]))
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let (service, protocol) = self.reach(&context.config).await?;
         let open = |part| protocol.adapter().open_sink(part, context.clone(), staging.clone());
         Ok(by_key::sink(&service, try_join_all(by_key::parts(&service).into_iter().map(open)).await?))
     }
 
-    async fn committer_staged(
-        &self,
-        context: SinkContext,
-        staging: Arc<dyn Staging>,
-    ) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         let (service, protocol) = self.reach(&context.config).await?;
         protocol.adapter().committer(service, context, staging).await
     }

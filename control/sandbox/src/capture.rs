@@ -11,7 +11,7 @@ use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetter
 use conveyor_model::facts::PlanFacts;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode, NodeOutput, Plan};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
 use parking_lot::Mutex;
 
@@ -184,7 +184,7 @@ impl SinkConnector for Capture {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -192,11 +192,11 @@ impl SinkConnector for Capture {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(self.sink(&context.name)))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(self.sink(&context.name)))
     }
 }

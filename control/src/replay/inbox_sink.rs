@@ -13,7 +13,7 @@ use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode, Port};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::state::StateRef;
 use conveyor_model::step::Step;
 use conveyor_model::{Batch, Epoch, Error, Origin, PipelineId, Result, Watermark};
@@ -97,7 +97,7 @@ impl SinkConnector for Inboxes {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -105,11 +105,11 @@ impl SinkConnector for Inboxes {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(self.writer(context)?)
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(self.writer(context)?)
     }
 }

@@ -12,7 +12,7 @@ use conveyor_model::connector::{ConnectorSpec, Registry};
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters, DeadRows};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode, NodeOutput, Plan};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Incarnation, Life, PipelineId, Result};
 use parking_lot::Mutex;
 
@@ -88,7 +88,7 @@ impl SinkConnector for Recorder {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -96,7 +96,7 @@ impl SinkConnector for Recorder {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(Self {
             sink: context.name,
             input: serde_json::from_value(context.config).ok(),
@@ -104,7 +104,7 @@ impl SinkConnector for Recorder {
         }))
     }
 
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(self.clone()))
     }
 }

@@ -9,7 +9,7 @@ use conveyor_model::plan::Plan;
 use conveyor_model::rebuild::{EndedRun, Replacement, Support, is_rebuild, run_identity};
 use conveyor_model::trash::{Cause, Record, Retention};
 
-use super::Publisher;
+use super::{Publisher, Target};
 
 /// What is known about a run from its plan.
 pub(super) struct PlannedRun {
@@ -35,7 +35,7 @@ impl PlannedRun {
 
 impl Publisher {
     /// Call it after the run's last checkpoint is published.
-    pub(super) fn ended_run(&self, last: &Manifest) -> EndedRun {
+    pub(super) fn ended_run(&mut self, last: &Manifest) -> EndedRun {
         let mut run = EndedRun::default();
         run.since = self.since;
         run.last = last.epoch;
@@ -51,8 +51,8 @@ impl Publisher {
             return run;
         }
         for (node, target) in &self.planned.partitioned {
-            let sink = self.sinks.iter().find(|sink| sink.node == *node);
-            match sink.map(|sink| sink.committer.replacement()) {
+            let sink = self.sinks.iter_mut().find(|sink| sink.node == *node);
+            match sink.and_then(Target::replacement) {
                 Some(Replacement::Partitions { replaced, .. }) => run
                     .partitions
                     .extend(replaced.iter().map(|partition| format!("{target:016x} {partition}"))),
@@ -60,7 +60,8 @@ impl Publisher {
                 _ => run.partitions.extend([format!("{target:016x} unknown {}", last.epoch)]),
             }
         }
-        run.uses_trash = self.sinks.iter().any(|sink| sink.committer.replacement().uses_trash());
+        run.uses_trash =
+            self.sinks.iter_mut().filter_map(Target::replacement).any(|replacement| replacement.uses_trash());
         run
     }
 }

@@ -6,7 +6,6 @@ use conveyor_model::rebuild::{Rebuild, Receipt, is_rebuild};
 use conveyor_model::source::InputFiles;
 use conveyor_model::state::StateStore;
 use conveyor_model::{PipelineId, Result};
-use serde_json::Value;
 
 use crate::config::EngineComponents;
 
@@ -36,10 +35,11 @@ impl LastResult {
         })
     }
 
-    /// Passes it to a committer through its settings.
-    pub(super) fn add_to(&self, config: &mut Value) {
-        Rebuild::set_last_result(config, self.has_lost_files, self.receipt.clone());
-        Rebuild::set_input_files(config, self.input_files.clone());
+    /// Passes it to a committer.
+    pub(super) fn add_to(&self, rebuild: &mut Rebuild) {
+        rebuild.has_lost_files = self.has_lost_files;
+        rebuild.receipt.clone_from(&self.receipt);
+        rebuild.input_files.clone_from(&self.input_files);
     }
 
     /// Records that the sink has published a new result.

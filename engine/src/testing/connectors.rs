@@ -10,7 +10,7 @@ use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::dead_letter::{Rejected, RowError};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext, SourceRows,
 };
@@ -216,11 +216,11 @@ impl SinkConnector for TargetConnector {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
-    fn writes_at_commit(&self, _delivery: Delivery) -> bool {
+    fn writes_at_commit(&self, _: &serde_json::Value, _delivery: Delivery) -> bool {
         self.0.lock().values().any(|target| !target.row_takes_at_commit.is_zero())
     }
 
@@ -236,7 +236,7 @@ impl SinkConnector for TargetConnector {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(TargetSink {
             context,
             targets: self.0.clone(),
@@ -246,7 +246,7 @@ impl SinkConnector for TargetConnector {
         }))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(TargetSink {
             context,
             targets: self.0.clone(),

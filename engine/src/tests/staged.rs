@@ -45,7 +45,7 @@ impl SinkConnector for Database {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -53,15 +53,11 @@ impl SinkConnector for Database {
         Ok(())
     }
 
-    async fn open_staged(&self, _: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open(&self, _: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(self.client(staging)))
     }
 
-    async fn committer_staged(
-        &self,
-        _: SinkContext,
-        staging: Arc<dyn Staging>,
-    ) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(self.client(staging)))
     }
 }

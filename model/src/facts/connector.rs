@@ -74,7 +74,7 @@ pub enum Upserts {
 }
 
 /// What the writers and the committer of a sink learn about a rebuild.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Rebuild {
     /// The current start of the pipeline.
@@ -84,31 +84,22 @@ pub struct Rebuild {
     /// The name and the settings of each other sink of the same connector.
     pub siblings: Vec<(String, Value)>,
     /// A hash of the sources' identities and the values of parameters. Runs that differ in it may have unrelated rows.
-    #[serde(default)]
     pub selection: u64,
     /// The same without the values of parameters, unless they change an identity. Runs for different days may share it.
-    #[serde(default)]
     pub sources: u64,
     /// The job is a script, whose `COPY` orders it to overwrite a file.
-    #[serde(default)]
     pub is_script: bool,
     /// See [`PlanFacts::reads_frames`](super::PlanFacts::reads_frames). Their paths are no part of the selection.
-    #[serde(default)]
     pub reads_frames: bool,
     /// A source has a relative path, so the working directory belongs to the selection.
-    #[serde(default)]
     pub has_relative_input: bool,
     /// A source takes an overwritten file for a new delivery, so a later result never supersedes an earlier one.
-    #[serde(default)]
     pub reads_deliveries: bool,
     /// Input files of the last published result are gone. Only a committer learns this.
-    #[serde(default)]
     pub has_lost_files: bool,
     /// The files with which this run began. Only a committer learns this.
-    #[serde(default, skip_serializing_if = "InputFiles::is_empty")]
     pub input_files: InputFiles,
     /// That of the last result that this pipeline has published to the target. Only a committer learns this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<Receipt>,
 }
 

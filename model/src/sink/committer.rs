@@ -2,27 +2,14 @@
 
 use async_trait::async_trait;
 
+use super::abilities::{
+    CommitterAbilities, Countable, Holdings, Rebuildable, Resettable, ResultTarget, Revertible,
+};
 use crate::life::Holder;
 use crate::manifest::StagedRef;
-use crate::rebuild::{Claim, Clearable, Receipt, Replacement};
-use crate::trash::Retention;
+use crate::rebuild::Clearable;
 use crate::waits::Waiting;
-use crate::{Epoch, Incarnation, PipelineId, Result};
-
-/// How many of a pipeline's published rows a target holds, according to its ledger.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Holdings {
-    /// Their location.
-    pub place: String,
-    /// Rows present, including those from before the last reset.
-    pub rows: u64,
-    /// Rows present that were published since the last reset.
-    pub new: u64,
-    /// Rows published since the last reset that have been removed externally.
-    pub gone: u64,
-    /// Whether a run after a reset replaces the existing rows instead of adding to them.
-    pub replaced: bool,
-}
+use crate::{Epoch, Result};
 
 /// Applies committed epochs to the target. Each sink of a pipeline has one.
 #[async_trait]
@@ -41,14 +28,6 @@ pub trait Committer: Send {
     /// What a user whose log no longer matches the ledger has to do. Continues "To write all rows again, ".
     fn start_over(&self) -> String {
         "give the sink a new target, or move this one away together with its ledger".to_owned()
-    }
-
-    /// Counts the pipeline's rows in the target; `None` if unknown. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        Ok(None)
     }
 
     /// The life id of the pipeline that has claimed the target; `None` if unclaimed or unknown. Read-only.
@@ -73,21 +52,6 @@ pub trait Committer: Send {
     /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first commit.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 
-    /// Makes the next commit, a job's last, remove all output that earlier incarnations than this one have staged.
-    /// Only for sinks with [`WriteMode::Replace`](crate::runs::WriteMode::Replace).
-    fn replace_before(&mut self, _incarnation: Incarnation) {}
-
-    /// Says that the pipeline's last reset was ordered for other targets, so the output from before it must stay. Called before
-    /// anything is read or committed.
-    fn keep_earlier_output(&mut self) {}
-
-    /// Says that the sources have all input of the output from before the last reset, so a sink that replaces this output needs no
-    /// [trash](crate::trash). Called before anything is committed. It does not apply to [`Self::clear`].
-    fn supersede_earlier_output(&mut self) {}
-
-    /// Sets how long removed output stays in the [trash](crate::trash). Called before anything is removed.
-    fn set_trash_retention(&mut self, _retention: Retention) {}
-
     /// The other sinks of a pipeline with this name that have a ledger at this target; empty if unknown. Read-only.
     async fn other_sinks(&mut self) -> Vec<String> {
         Vec::new()
@@ -101,105 +65,9 @@ pub trait Committer: Send {
         Ok(())
     }
 
-    /// For a [result](crate::results): whether the target is missing or has no rows; `None` if the sink cannot tell. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
-        Ok(None)
-    }
-
-    /// For a result: whether the sink has created and filled the target, and can replace its columns and rows in one commit. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn can_replace_result(&mut self) -> Result<bool> {
-        Ok(false)
-    }
-
-    /// For a result: describes the epoch of the next commit.
-    fn set_result(&mut self, _epoch: crate::results::ResultEpoch) {}
-
-    /// For a rebuild: a replay has added this many rows to the target, which the next run may replace like its own.
-    ///
-    /// # Errors
-    /// If the target cannot be written.
-    async fn adopt_replayed(&mut self, _rows: u64) -> Result<()> {
-        Ok(())
-    }
-
-    /// What [`Self::clear`] would delete; `None` if the sink cannot do that. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        Ok(None)
-    }
-
-    /// Whether the target may have rows of the epoch after the one that [`Self::ledger`] has last read.
-    /// That is so after an interrupted commit, if the sink cannot write its rows and its ledger in one step.
-    fn has_partial_commit(&self) -> bool {
-        false
-    }
-
-    /// Removes the rows and then the ledger, so that the pipeline can start over. The caller has checked that the user wants this.
-    ///
-    /// # Errors
-    /// If the target cannot be written.
-    async fn clear(&mut self) -> Result<()> {
-        Ok(())
-    }
-
-    /// In a [rebuild](crate::rebuild): the incremental jobs whose output it would replace. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn claims(&mut self) -> Result<Vec<Claim>> {
-        Ok(Vec::new())
-    }
-
-    /// In a rebuild: whether an interrupted run that has staged these objects can continue. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn can_resume(&mut self, _staged: &[StagedRef]) -> Result<bool> {
-        Ok(false)
-    }
-
-    /// In a rebuild: deletes what the pipeline has staged at the target. Called with the objects of a run that has failed, and
-    /// without any before a run that starts from the beginning.
-    ///
-    /// # Errors
-    /// If the target cannot be written.
-    async fn discard(&mut self, _staged: &[StagedRef]) -> Result<()> {
-        Ok(())
-    }
-
-    /// In a rebuild: what its commit has done to the earlier output.
-    fn replacement(&self) -> Replacement {
-        Replacement::Superseded
-    }
-
-    /// In a rebuild: what its commit has written, if the target has no ledger that records this. The next run gets it in its settings.
-    fn receipt(&self) -> Option<Receipt> {
+    /// What it can do for resets, rebuilds, rollbacks and results. A committer that wraps another one forwards this.
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
         None
-    }
-
-    /// For a rollback to a savepoint: removes the rows that these replays of dead letters have written, if it can. Idempotent.
-    ///
-    /// # Errors
-    /// If the target cannot be written.
-    async fn remove_replayed(&mut self, _replays: &[PipelineId]) -> Result<()> {
-        Ok(())
-    }
-
-    /// For a rollback to a savepoint: removes the rows of the epochs between these two, if it can. A commit of `before` without
-    /// objects follows. Idempotent.
-    ///
-    /// # Errors
-    /// If the target cannot be written.
-    async fn remove_between(&mut self, _after: Epoch, _before: Epoch) -> Result<()> {
-        Ok(())
     }
 
     /// Publishes the staged objects of a committed epoch and records the epoch in the target's ledger,
@@ -209,4 +77,52 @@ pub trait Committer: Send {
     /// # Errors
     /// `Fenced` if the ledger belongs to a newer incarnation. The engine retries other errors.
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()>;
+}
+
+impl dyn Committer + '_ {
+    /// See [`CommitterAbilities::as_resettable`].
+    pub fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
+        self.abilities()?.as_resettable()
+    }
+
+    /// See [`CommitterAbilities::as_rebuildable`].
+    pub fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {
+        self.abilities()?.as_rebuildable()
+    }
+
+    /// See [`CommitterAbilities::as_revertible`].
+    pub fn as_revertible(&mut self) -> Option<&mut dyn Revertible> {
+        self.abilities()?.as_revertible()
+    }
+
+    /// See [`CommitterAbilities::as_result_target`].
+    pub fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        self.abilities()?.as_result_target()
+    }
+
+    /// [`Countable::holdings`], or `None` without that ability.
+    ///
+    /// # Errors
+    /// If the target cannot be read.
+    pub async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        match self.as_countable() {
+            Some(target) => target.holdings().await,
+            None => Ok(None),
+        }
+    }
+
+    /// [`Countable::clearable`], or `None` without that ability.
+    ///
+    /// # Errors
+    /// If the target cannot be read.
+    pub async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        match self.as_countable() {
+            Some(target) => target.clearable().await,
+            None => Ok(None),
+        }
+    }
+
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        self.abilities()?.as_countable()
+    }
 }

@@ -105,13 +105,6 @@ pub trait SourceConnector: Send + Sync {
 
     /// Settings that [`SourceConnector::examine`] infers and adds to those in the manifest.
     fn inferred_settings(&self) -> &'static [&'static str] {
-        #[expect(deprecated, reason = "connectors may implement the old name")]
-        self.finds()
-    }
-
-    /// The old name of [`Self::inferred_settings`].
-    #[deprecated(note = "renamed to `inferred_settings`")]
-    fn finds(&self) -> &'static [&'static str] {
         &[]
     }
 

@@ -11,9 +11,7 @@ use crate::plan::{Delivery, Mode};
 use crate::rebuild::Support;
 use crate::runs::WriteMode;
 use crate::settings::{ConnectorSettings, Role};
-use crate::sink::{
-    Committer, Held, NoStaging, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
-};
+use crate::sink::{Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
 use crate::{PipelineId, Result};
 
 /// What holds for a sink connector, whatever its settings.
@@ -228,7 +226,7 @@ impl<T: TypedSink> SinkConnector for T {
         descriptor
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &Value) -> Delivery {
         if self.capabilities().exactly_once { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
     }
 
@@ -236,11 +234,7 @@ impl<T: TypedSink> SinkConnector for T {
         self.first_commit_rows()
     }
 
-    fn writes_at_commit(&self, delivery: Delivery) -> bool {
-        self.sends_staged_rows(delivery)
-    }
-
-    fn writes_at_commit_with(&self, config: &Value, delivery: Delivery) -> bool {
+    fn writes_at_commit(&self, config: &Value, delivery: Delivery) -> bool {
         match T::Settings::from_config(config) {
             Ok(settings) => self.sends_staged_rows_with(settings, delivery),
             Err(_) => self.sends_staged_rows(delivery),
@@ -350,7 +344,7 @@ impl<T: TypedSink> SinkConnector for T {
         output(self, config, schema, mode).stores_types
     }
 
-    fn holds(&self, config: &Value) -> Held {
+    fn memory_estimate(&self, config: &Value) -> Held {
         target(self, config).memory_estimate
     }
 
@@ -362,28 +356,16 @@ impl<T: TypedSink> SinkConnector for T {
         self.prepare_cutover(T::Settings::from_config(&request.config)?, request, sources).await
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        self.open_staged(context, Arc::new(NoStaging)).await
-    }
-
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
-        self.committer_staged(context, Arc::new(NoStaging)).await
-    }
-
     async fn writers(&self, config: &Value) -> Vec<(PipelineId, String)> {
         let Ok(settings) = T::Settings::from_config(config) else { return Vec::new() };
         self.list_writers(settings).await
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         TypedSink::open(self, T::Settings::from_config(&context.config)?, context, staging).await
     }
 
-    async fn committer_staged(
-        &self,
-        context: SinkContext,
-        staging: Arc<dyn Staging>,
-    ) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         TypedSink::committer(self, T::Settings::from_config(&context.config)?, context, staging).await
     }
 }

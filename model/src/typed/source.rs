@@ -299,7 +299,7 @@ impl<T: TypedSource> SourceConnector for T {
         self.port_share(&T::Settings::from_config(config).ok()?)
     }
 
-    fn finds(&self) -> &'static [&'static str] {
+    fn inferred_settings(&self) -> &'static [&'static str] {
         &T::Settings::table(Role::Source).inferred
     }
 

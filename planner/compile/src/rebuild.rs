@@ -186,7 +186,10 @@ async fn sinks_can_resume(
     for (node, sink) in plan.sinks() {
         let question = async {
             let mut committer = targets.open(plan, (node, sink), state).await?;
-            committer.can_resume(&checkpoint.staged(&node.name)).await
+            match committer.as_rebuildable() {
+                Some(target) => target.can_resume(&checkpoint.staged(&node.name)).await,
+                None => Ok(false),
+            }
         };
         match ask(None, question).await {
             Answer::Given(true) => {}

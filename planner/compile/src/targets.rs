@@ -9,9 +9,8 @@ use conveyor_model::connector::Registry;
 use conveyor_model::life::Holder;
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Delivery, Node, Plan, SinkPlan};
-use conveyor_model::rebuild::sink_config;
+use conveyor_model::rebuild::{EarlierOutput, earlier_output, for_sink};
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
-use conveyor_model::trash::Retention;
 use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
 use crate::answer::{Answer, NoAnswer, ask, if_usable};
@@ -44,8 +43,18 @@ impl Targets<'_> {
     pub(crate) async fn open(
         &self,
         plan: &Plan,
+        sink: (&Node, &SinkPlan),
+        state: &PipelineState,
+    ) -> Result<Box<dyn Committer>> {
+        self.open_with(plan, sink, state, earlier_output(plan, sink.1, self.registry)).await
+    }
+
+    pub(crate) async fn open_with(
+        &self,
+        plan: &Plan,
         (node, sink): (&Node, &SinkPlan),
         state: &PipelineState,
+        earlier_output: EarlierOutput,
     ) -> Result<Box<dyn Committer>> {
         let Some(connector) = self.registry.sinks.get(sink.connector.as_str()) else {
             let why = format!("this process has no sink connector {}", sink.connector);
@@ -56,7 +65,7 @@ impl Targets<'_> {
         let context = SinkContext {
             pipeline: plan.pipeline.clone(),
             name: sink.name.as_str().into(),
-            config: sink_config(plan, sink, self.registry, by),
+            config: sink.config.clone(),
             schema: node.schema.clone(),
             incarnation: state.incarnation,
             mode: plan.mode,
@@ -64,12 +73,11 @@ impl Targets<'_> {
             subtask: 0,
             parallelism: node.parallelism,
             forgotten: state.forgotten,
+            rebuild: for_sink(plan, sink, self.registry, by),
+            earlier_output,
             clock: self.clock.clone(),
         };
-        let mut committer =
-            connector.committer_staged(context, Arc::new(NoStaging)).await.map_err(|e| e.at(&sink.name))?;
-        committer.set_trash_retention(Retention::of(plan));
-        Ok(committer)
+        connector.committer(context, Arc::new(NoStaging)).await.map_err(|e| e.at(&sink.name))
     }
 
     /// The first sink of a plan whose target is ahead of what is published.

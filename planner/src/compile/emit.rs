@@ -373,7 +373,7 @@ impl Emitter<'_> {
             let key = super::table_keys::primary_key(self.catalog).unwrap_or_default();
             config = (registered.descriptor().abilities.with_primary_key)(&config, &key).unwrap_or(config);
         }
-        let best = registered.map(|registered| registered.delivery_with(&config));
+        let best = registered.map(|registered| registered.delivery(&config));
         SinkPlan {
             name: sink.def.name.value.clone(),
             delivery: best.map_or(self.graph.delivery, |b| b.min(self.graph.delivery)),

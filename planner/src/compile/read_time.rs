@@ -71,7 +71,7 @@ fn through(vertex: &Vertex, from: &Vertex, input: &Dependent) -> Dependent {
 fn changes_ids(rows: &Dependent, sink: usize, graph: &Graph, catalog: &Catalog) -> bool {
     let Some(def) = &graph.sinks[sink].def.connector else { return false };
     let Some(connector) = catalog.registry.sinks.get(def.name.as_str()) else { return false };
-    connector.delivery_with(&def.config).min(graph.delivery) == Delivery::AtLeastOnce
+    connector.delivery(&def.config).min(graph.delivery) == Delivery::AtLeastOnce
         && (order::keys(graph, catalog, sink).iter().any(|key| rows.columns.contains(key))
             || rows.identities && (connector.descriptor().abilities.sends_identities)(&def.config))
 }

@@ -8,10 +8,11 @@ use conveyor_model::connector::files::{Files, RefusedOption};
 use conveyor_model::connector::{ConnectorSpec, Descriptor, FieldKind, Registry, Syntax};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::Support;
-use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{DiscoverRequest, Discovered, Source, SourceConnector, SourceContext};
 use conveyor_planner::{Document, Objects, Parsed};
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 use crate::support::{not_here, show};
 
@@ -93,7 +94,7 @@ impl SinkConnector for Shelf {
     fn descriptor(&self) -> Descriptor {
         descriptor()
     }
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
     fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
@@ -102,10 +103,10 @@ impl SinkConnector for Shelf {
     fn rebuild_support(&self, _: &Value) -> Support {
         Support::Target
     }
-    async fn open(&self, _: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         not_here()
     }
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         not_here()
     }
 }

@@ -9,7 +9,7 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, EXTENSIONS, Mode, NodeOutput, Plan};
 use conveyor_model::service::ServiceRef;
-use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::Pushdown;
 use conveyor_model::transform::{
     Described, RemoteStep, Transform, TransformConnector, TransformContext, TransformRequest,
@@ -77,19 +77,16 @@ impl SinkConnector for Service {
     fn service(&self, config: &Value) -> Option<ServiceRef> {
         endpoint(config)
     }
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-    fn delivery_with(&self, config: &Value) -> Delivery {
+    fn delivery(&self, config: &Value) -> Delivery {
         if config["ledger"] == true { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
     }
     fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
-    async fn open(&self, _: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         not_here()
     }
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         not_here()
     }
 }

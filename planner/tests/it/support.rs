@@ -10,7 +10,7 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode, NodeInput, Partition, Plan, Port};
 use conveyor_model::rebuild::Support;
-use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext, Survival,
 };
@@ -108,7 +108,7 @@ impl SinkConnector for Fake {
     fn spec(&self) -> &'static ConnectorSpec {
         self.0
     }
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         self.1
     }
     fn check(&self, config: &serde_json::Value, schema: &SchemaRef, _: Mode) -> Result<()> {
@@ -147,10 +147,10 @@ impl SinkConnector for Fake {
             .filter(|path| path.contains('.'))
             .map(|path| serde_json::json!([path, columns]))
     }
-    async fn open(&self, _: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         not_here()
     }
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         not_here()
     }
 }

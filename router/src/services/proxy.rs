@@ -13,7 +13,7 @@ use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::service::ServiceRef;
-use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext, SinkRequest};
+use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext, SinkRequest, Staging};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Examined, Source, SourceConnector, SourceContext, Survival,
 };
@@ -176,9 +176,8 @@ impl SinkConnector for Proxy<dyn SinkConnector> {
         fn spec() -> &'static ConnectorSpec;
         fn descriptor() -> Descriptor;
         fn service(config: &Value) -> Option<ServiceRef>;
-        fn delivery() -> Delivery;
-        fn delivery_with(config: &Value) -> Delivery;
-        fn writes_at_commit(delivery: Delivery) -> bool;
+        fn delivery(config: &Value) -> Delivery;
+        fn writes_at_commit(config: &Value, delivery: Delivery) -> bool;
         fn check(config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
         fn routing_setting() -> Option<&'static str>;
         fn likely_mistakes(config: &Value, schema: &SchemaRef) -> Vec<String>;
@@ -202,7 +201,7 @@ impl SinkConnector for Proxy<dyn SinkConnector> {
         ask(&self.leader, self.inner.spec(), service, Request::Sink(request.clone())).await
     }
 
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(UnreadLedger))
     }
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext};
 use conveyor_model::{Epoch, Error, Result};
 use parking_lot::Mutex;
@@ -65,7 +65,7 @@ impl SinkConnector for Out {
         &OUT
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -73,11 +73,11 @@ impl SinkConnector for Out {
         Ok(())
     }
 
-    async fn open(&self, _: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         never()
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(Target { slow: context.config["path"] == "slow" }))
     }
 }

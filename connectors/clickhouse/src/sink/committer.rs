@@ -16,9 +16,11 @@ use conveyor_model::plan::Delivery;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::results::ResultEpoch;
-use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
+use conveyor_model::sink::{
+    Committer, CommitterAbilities, Countable, Holdings, Resettable, ResultTarget, SinkContext, Staging,
+};
 use conveyor_model::text::hex;
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::trash::Cause;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use sha2::{Digest as _, Sha256};
@@ -57,7 +59,7 @@ impl Publisher {
         let (client, retry) = (config.server.client()?, config.server.retry());
         let ledger = Ledger::new(client.clone(), &config, &context)?;
         Ok(Self {
-            policy: Policy::default(),
+            policy: Policy::of(&context),
             trash: DatabaseTrash::new(client.clone(), &config)?,
             config,
             context,
@@ -374,6 +376,64 @@ impl Committer for Publisher {
         }
     }
 
+    async fn owner(&mut self) -> Result<Option<String>> {
+        Ok(Some(self.ledger.read().await?.entry.life).filter(|life| !life.is_empty()))
+    }
+
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        self.state = self.ledger.read().await?;
+        if self.state.entry.life.is_empty() {
+            self.state.since = Some(by.incarnation);
+        }
+        self.state.entry = self.state.entry.claimed(by, &self.ledger.release())?;
+        if is_keyed_result(&self.context.schema) {
+            self.check_empty().await?;
+        }
+        own_columns::widen(&self.client, &self.config, &self.context.schema).await?;
+        self.holder = Some(by.clone());
+        self.ledger.write(&self.state).await?;
+        self.policy.expire(&self.trash, &self.context, &by.life).await;
+        Ok(())
+    }
+
+    fn check_has(&self, epoch: Epoch) -> Result<()> {
+        if self.state.entry.epoch < Some(epoch) { Err(self.ledger.behind()) } else { Ok(()) }
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.retry.set_waiting(waiting);
+    }
+
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
+    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        let mut next = None;
+        while let Err(error) = self.publish(epoch, staged, &mut next).await {
+            self.retry.pause(error).await?;
+        }
+        self.retry.done();
+        Ok(())
+    }
+}
+
+impl CommitterAbilities for Publisher {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
+        Some(self)
+    }
+
+    fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Publisher {
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
         let is_empty = async {
             let name = self.config.name()?;
@@ -391,13 +451,12 @@ impl Committer for Publisher {
         }
         Ok(Some(Clearable::Table(ddl::count(&self.client, &self.config.name()?).await?)))
     }
+}
 
+#[async_trait]
+impl Resettable for Publisher {
     fn has_partial_commit(&self) -> bool {
         self.state.current.is_some()
-    }
-
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.policy.retention = retention;
     }
 
     async fn clear(&mut self) -> Result<()> {
@@ -435,13 +494,14 @@ impl Committer for Publisher {
         }
         Ok(())
     }
+}
 
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
+#[async_trait]
+impl ResultTarget for Publisher {
+    async fn is_empty(&mut self) -> Result<bool> {
         let name = self.config.name()?;
-        Ok(Some(
-            Table::describe(&self.client, &name).await?.is_none()
-                || ddl::is_empty(&self.client, &name).await?,
-        ))
+        Ok(Table::describe(&self.client, &name).await?.is_none()
+            || ddl::is_empty(&self.client, &name).await?)
     }
 
     async fn can_replace_result(&mut self) -> Result<bool> {
@@ -450,42 +510,5 @@ impl Committer for Publisher {
 
     fn set_result(&mut self, epoch: ResultEpoch) {
         self.is_whole = epoch.is_whole;
-    }
-
-    async fn owner(&mut self) -> Result<Option<String>> {
-        Ok(Some(self.ledger.read().await?.entry.life).filter(|life| !life.is_empty()))
-    }
-
-    async fn claim(&mut self, by: &Holder) -> Result<()> {
-        self.state = self.ledger.read().await?;
-        if self.state.entry.life.is_empty() {
-            self.state.since = Some(by.incarnation);
-        }
-        self.state.entry = self.state.entry.claimed(by, &self.ledger.release())?;
-        if is_keyed_result(&self.context.schema) {
-            self.check_empty().await?;
-        }
-        own_columns::widen(&self.client, &self.config, &self.context.schema).await?;
-        self.holder = Some(by.clone());
-        self.ledger.write(&self.state).await?;
-        self.policy.expire(&self.trash, &self.context, &by.life).await;
-        Ok(())
-    }
-
-    fn check_has(&self, epoch: Epoch) -> Result<()> {
-        if self.state.entry.epoch < Some(epoch) { Err(self.ledger.behind()) } else { Ok(()) }
-    }
-
-    fn set_waiting(&mut self, waiting: Waiting) {
-        self.retry.set_waiting(waiting);
-    }
-
-    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        let mut next = None;
-        while let Err(error) = self.publish(epoch, staged, &mut next).await {
-            self.retry.pause(error).await?;
-        }
-        self.retry.done();
-        Ok(())
     }
 }

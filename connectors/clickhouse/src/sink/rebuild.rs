@@ -13,9 +13,9 @@ use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::facts::alterable;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
-use conveyor_model::sink::{Committer, SinkContext};
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Claim, Clearable, Rebuild, Receipt, Replacement};
+use conveyor_model::sink::{Committer, CommitterAbilities, Countable, Holdings, Rebuildable, SinkContext};
+use conveyor_model::trash::Cause;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
@@ -332,39 +332,18 @@ impl Committer for Replacer {
         self.table().await.map(|_| None)
     }
 
-    async fn adopt_replayed(&mut self, rows: u64) -> Result<()> {
-        if self.sink.config.existing.is_some() {
-            return Ok(());
-        }
-        let mut record = self.record()?;
-        let entry = replace::with_replayed(&record.read().await?.entry, rows);
-        record.write(&State { entry, ..State::default() }).await
-    }
-
-    async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        self.sink.clearable().await
-    }
-
-    async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
-        Ok(true)
-    }
-
     /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         self.sink.policy.expire(&self.sink.trash, &self.sink.context, &by.life).await;
         Ok(())
     }
 
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.sink.set_trash_retention(retention);
-    }
-
-    fn replacement(&self) -> Replacement {
-        self.replacement.clone()
-    }
-
     fn set_waiting(&mut self, waiting: Waiting) {
         self.sink.set_waiting(waiting);
+    }
+
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
     }
 
     async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
@@ -387,5 +366,59 @@ impl Committer for Replacer {
         }
         self.sink.retry.done();
         Ok(())
+    }
+}
+
+impl CommitterAbilities for Replacer {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Replacer {
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        Ok(None)
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        self.sink.clearable().await
+    }
+}
+
+#[async_trait]
+impl Rebuildable for Replacer {
+    async fn claims(&mut self) -> Result<Vec<Claim>> {
+        Ok(Vec::new())
+    }
+
+    async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// Nothing is staged at the target.
+    async fn discard(&mut self, _: &[StagedRef]) -> Result<()> {
+        Ok(())
+    }
+
+    async fn adopt_replayed(&mut self, rows: u64) -> Result<()> {
+        if self.sink.config.existing.is_some() {
+            return Ok(());
+        }
+        let mut record = self.record()?;
+        let entry = replace::with_replayed(&record.read().await?.entry, rows);
+        record.write(&State { entry, ..State::default() }).await
+    }
+
+    fn replacement(&self) -> Replacement {
+        self.replacement.clone()
+    }
+
+    fn receipt(&self) -> Option<Receipt> {
+        None
     }
 }

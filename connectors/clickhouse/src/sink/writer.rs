@@ -13,7 +13,6 @@ use conveyor_model::changes::TABLE;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::Rebuild;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
@@ -66,7 +65,7 @@ impl Writer {
             may_be_outdated: context.pipeline.is_replay()
                 && config.mode != WriteMode::Append
                 && !config.replay_overwrites,
-            is_rebuild: Rebuild::of(&context.config).is_some(),
+            is_rebuild: context.rebuild.is_some(),
             tables: BTreeMap::new(),
             open: BTreeMap::new(),
             origins: BTreeSet::new(),

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use async_trait::async_trait;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Claim, Rebuild, Receipt, Replacement};
-use conveyor_model::sink::{Committer, Holdings};
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::rebuild::{Claim, Clearable, Rebuild, Receipt, Replacement};
+use conveyor_model::sink::{Committer, CommitterAbilities, Countable, Holdings, Rebuildable};
+use conveyor_model::trash::Cause;
 use conveyor_model::{Epoch, Error, Result};
 
 use self::journal::Change;
@@ -170,29 +170,48 @@ impl Committer for Replacer {
             .help(help))
     }
 
-    /// Without a ledger, the number of rows is known only if there are none.
-    async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        Ok(self.replaced().await?.files.is_empty().then(Holdings::default))
-    }
-
     /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         self.sink.expire_trash(&by.life).await;
         Ok(())
     }
 
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.sink.retention = retention;
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
     }
 
-    fn replacement(&self) -> Replacement {
-        self.replacement.clone()
+    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        match self.sink.plan.single.clone() {
+            Some(name) => self.replace_file(&name, staged).await,
+            None => self.replace_folder(staged).await,
+        }
+    }
+}
+
+impl CommitterAbilities for Replacer {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
     }
 
-    fn receipt(&self) -> Option<Receipt> {
-        self.receipt.clone()
+    fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Replacer {
+    /// Without a ledger, the number of rows is known only if there are none.
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        Ok(self.replaced().await?.files.is_empty().then(Holdings::default))
     }
 
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        Ok(None)
+    }
+}
+
+#[async_trait]
+impl Rebuildable for Replacer {
     async fn claims(&mut self) -> Result<Vec<Claim>> {
         let (replaced, mut claims) = (self.replaced().await?, Vec::new());
         for writer in replaced.writers {
@@ -215,10 +234,16 @@ impl Committer for Replacer {
         bulk::delete(&self.sink.target, &Vec::from_iter(self.staged_paths(RebuildNames::is_own).await?)).await
     }
 
-    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        match self.sink.plan.single.clone() {
-            Some(name) => self.replace_file(&name, staged).await,
-            None => self.replace_folder(staged).await,
-        }
+    /// No count of rows is kept.
+    async fn adopt_replayed(&mut self, _: u64) -> Result<()> {
+        Ok(())
+    }
+
+    fn replacement(&self) -> Replacement {
+        self.replacement.clone()
+    }
+
+    fn receipt(&self) -> Option<Receipt> {
+        self.receipt.clone()
     }
 }

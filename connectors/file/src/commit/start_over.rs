@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use conveyor_model::plan::Delivery;
-use conveyor_model::rebuild::reset_replaces;
 use conveyor_model::trash::Cause;
 use conveyor_model::{Epoch, Error, PipelineId, Result};
 
@@ -19,8 +18,8 @@ impl FileCommitter {
     /// Whether the run after a reset replaces what the sink has written.
     pub(super) fn is_replaced_on_reset(&self) -> bool {
         match self.plan.config.existing {
-            _ if self.keeps_earlier => false,
-            Existing::Error => reset_replaces(&self.context.config),
+            _ if self.context.earlier_output.must_stay => false,
+            Existing::Error => self.context.earlier_output.reset_replaces,
             existing => existing == Existing::Replace,
         }
     }
@@ -28,7 +27,11 @@ impl FileCommitter {
     /// The epochs whose output the sink adds to, the newest first.
     pub(super) async fn continued_epochs(&self) -> Result<Vec<Epoch>> {
         let all = self.ledger.epochs().await?;
-        Ok(all.into_iter().rev().filter(|epoch| self.keeps_earlier || self.is_ours(*epoch)).collect())
+        Ok(all
+            .into_iter()
+            .rev()
+            .filter(|epoch| self.context.earlier_output.must_stay || self.is_ours(*epoch))
+            .collect())
     }
 
     /// Whether the first run, or the first after a reset, replaces the single file.
@@ -49,7 +52,7 @@ impl FileCommitter {
         forgotten: Epoch,
         paths: &[String],
     ) -> Result<Option<trash::Record>> {
-        if self.supersedes_earlier && self.are_as_published(forgotten, paths).await? {
+        if self.context.earlier_output.is_superseded && self.are_as_published(forgotten, paths).await? {
             return Ok(None);
         }
         self.trash_record_in_life(Cause::Reset, &forgotten.to_string()).await
@@ -243,7 +246,7 @@ impl FileCommitter {
         Ok(())
     }
 
-    /// See [`Committer::clear`](conveyor_model::sink::Committer::clear).
+    /// See [`Resettable::clear`](conveyor_model::sink::Resettable::clear).
     pub(super) async fn remove_output(&self) -> Result<()> {
         let files = self.own_files().await?.unwrap_or_default();
         // A retry gets an entry of its own, because no epoch identifies this removal.

@@ -50,7 +50,13 @@ impl FileCommitter {
     pub(super) fn trash_record(&self, life: &str, cause: Cause, removal: &str) -> Option<Record> {
         let SinkContext { pipeline, name, clock, .. } = &self.context;
         let removal = format!("{name} {removal}");
-        let removal = trash::Record::new((pipeline, life), cause, &removal, self.retention, clock.wall_us())?;
+        let removal = trash::Record::new(
+            (pipeline, life),
+            cause,
+            &removal,
+            self.context.earlier_output.trash_retention,
+            clock.wall_us(),
+        )?;
         Some(Record {
             removal,
             has_dropped_partitions: false,
@@ -79,7 +85,11 @@ impl FileCommitter {
     async fn purge_expired(&self, life: &str) -> Result<()> {
         let now_us = self.context.clock.wall_us();
         for record in records(&self.target).await? {
-            if record.has_expired_for((&self.context.pipeline, life), self.retention, now_us) {
+            if record.has_expired_for(
+                (&self.context.pipeline, life),
+                self.context.earlier_output.trash_retention,
+                now_us,
+            ) {
                 purge(&self.target, &record.id).await?;
             }
         }

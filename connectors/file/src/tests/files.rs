@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use conveyor_connector_sdk::conformance::{TestClock, show};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{NoStaging, Sink, SinkConnector, SinkContext};
 use conveyor_model::{Batch, Clock, Epoch, Incarnation, Origin, PipelineId};
 use serde_json::{Value, json};
 
@@ -44,11 +44,13 @@ fn context(config: Value, clock: Arc<dyn Clock>) -> SinkContext {
         subtask: 0,
         parallelism: 1,
         clock,
+        rebuild: None,
+        earlier_output: Default::default(),
     }
 }
 
 async fn open(config: Value, clock: Arc<dyn Clock>) -> Box<dyn Sink> {
-    FileSinkConnector::default().open(context(config, clock)).await.unwrap()
+    FileSinkConnector::default().open(context(config, clock), Arc::new(NoStaging)).await.unwrap()
 }
 
 async fn write(sink: &mut dyn Sink, from: i64, len: i64) {
@@ -113,7 +115,10 @@ async fn partitions_are_folders_in_every_format() {
         write(&mut *sink, 0, 70).await;
         let staged = sink.prepare(Epoch(1)).await.unwrap();
         assert_eq!(sizes(&staged), [10; 7], "{format}");
-        let mut committer = FileSinkConnector::default().committer(context(config, clock)).await.unwrap();
+        let mut committer = FileSinkConnector::default()
+            .committer(context(config, clock), Arc::new(NoStaging))
+            .await
+            .unwrap();
         committer.commit(Epoch(1), &staged, true).await.unwrap();
         for name in 0..7 {
             let path = format!("{}/name=name {name}/*.{extension}", text(dir.path()));
@@ -159,8 +164,10 @@ async fn parts_of_several_epochs_become_one_columnar_file() {
         let path = text(&dir.path().join(format!("all.{extension}")));
         let config = json!({"path": path, "rollSize": 1000});
         let clock = Arc::new(TestClock::default());
-        let mut committer =
-            FileSinkConnector::default().committer(context(config.clone(), clock.clone())).await.unwrap();
+        let mut committer = FileSinkConnector::default()
+            .committer(context(config.clone(), clock.clone()), Arc::new(NoStaging))
+            .await
+            .unwrap();
         let mut sink = open(config, clock).await;
         for epoch in 1..=4 {
             let from = (epoch as i64 - 1) * 1000;
@@ -183,7 +190,8 @@ async fn one_columnar_file_of_no_rows_is_a_good_file() {
         let path = text(&dir.path().join(format!("none.{extension}")));
         let clock = Arc::new(TestClock::default());
         let sink = FileSinkConnector::default();
-        let mut committer = sink.committer(context(json!({"path": path}), clock)).await.unwrap();
+        let mut committer =
+            sink.committer(context(json!({"path": path}), clock), Arc::new(NoStaging)).await.unwrap();
         committer.commit(Epoch(1), &[], true).await.unwrap();
         assert_eq!(read_path(&json!({"path": path})).await, Vec::<String>::new(), "{format}");
         assert!(std::fs::metadata(&path).unwrap().len() > 0, "{format}: it has a schema");

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use conveyor_connector_sdk::conformance::TestClock;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{NoStaging, Sink, SinkConnector, SinkContext};
 use conveyor_model::{Epoch, Incarnation, PipelineId};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use serde_json::{Value, json};
@@ -29,8 +29,10 @@ async fn open(config: Value, rows: &RecordBatch) -> Box<dyn Sink> {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
-    FileSinkConnector::default().open(context).await.unwrap()
+    FileSinkConnector::default().open(context, Arc::new(NoStaging)).await.unwrap()
 }
 
 /// Files below a folder, excluding the sink's metadata.

@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, BinaryArray, Int64Array, RecordBatch, StringViewArr
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use conveyor_connector_sdk::conformance::TestClock;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{SinkConnector, SinkContext};
+use conveyor_model::sink::{NoStaging, SinkConnector, SinkContext};
 use conveyor_model::{Epoch, Incarnation, PipelineId, Result};
 use serde_json::{Value, json};
 
@@ -28,15 +28,17 @@ fn context(config: &Value, rows: &RecordBatch, epoch: u64) -> SinkContext {
         subtask: 0,
         parallelism: 1,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     }
 }
 
 /// A run that commits one epoch; the last one ends the job.
 async fn run(config: &Value, rows: &RecordBatch, epoch: u64, last: bool) -> Result<()> {
     let connector = FileSinkConnector::default();
-    let mut committer = connector.committer(context(config, rows, epoch)).await?;
+    let mut committer = connector.committer(context(config, rows, epoch), Arc::new(NoStaging)).await?;
     committer.ledger().await?;
-    let mut sink = connector.open(context(config, rows, epoch)).await?;
+    let mut sink = connector.open(context(config, rows, epoch), Arc::new(NoStaging)).await?;
     assert!(sink.write(batch_of(rows.clone())).await?.is_empty());
     let staged = sink.prepare(Epoch(epoch)).await?;
     committer.commit(Epoch(epoch), &staged, last).await

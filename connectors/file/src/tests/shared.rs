@@ -6,7 +6,7 @@ use conveyor_connector_sdk::conformance::TestClock;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{SinkConnector, SinkContext};
+use conveyor_model::sink::{NoStaging, SinkConnector, SinkContext};
 use conveyor_model::{Batch, Epoch, Incarnation, Origin, PipelineId, Result};
 use serde_json::{Value, json};
 
@@ -26,19 +26,23 @@ fn context(pipeline: &str, config: &Value) -> SinkContext {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     }
 }
 
 /// Ten rows of a pipeline, staged.
 async fn stage(pipeline: &str, config: &Value, from: i64) -> Vec<StagedRef> {
-    let mut sink = FileSinkConnector::default().open(context(pipeline, config)).await.unwrap();
+    let mut sink =
+        FileSinkConnector::default().open(context(pipeline, config), Arc::new(NoStaging)).await.unwrap();
     let origin = Origin::new("s".into(), "x".into(), RowIds::Range { start: 0, len: 10 });
     sink.write(Batch::new(rows(from, 10), origin)).await.unwrap();
     sink.prepare(Epoch(1)).await.unwrap()
 }
 
 async fn publish(pipeline: &str, config: &Value, staged: &[StagedRef]) -> Result<()> {
-    let mut committer = FileSinkConnector::default().committer(context(pipeline, config)).await?;
+    let mut committer =
+        FileSinkConnector::default().committer(context(pipeline, config), Arc::new(NoStaging)).await?;
     committer.commit(Epoch(1), staged, true).await
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use conveyor_connector_sdk::conformance::fixtures::batches;
 use conveyor_connector_sdk::conformance::{SinkCase, check_sink};
 use conveyor_model::plan::Mode;
-use conveyor_model::sink::SinkConnector;
+use conveyor_model::sink::{NoStaging, SinkConnector};
 use futures::FutureExt;
 use serde_json::{Value, json};
 
@@ -94,8 +94,10 @@ async fn partitions_roll_and_are_hive_folders() {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(conveyor_connector_sdk::conformance::TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
-    let mut open = sink.open(context).await.unwrap();
+    let mut open = sink.open(context, Arc::new(NoStaging)).await.unwrap();
     let ids = conveyor_model::origin::RowIds::Range { start: 0, len: 14 };
     let origin = conveyor_model::Origin::new("s".into(), "x".into(), ids);
     assert!(open.write(conveyor_model::Batch::new(batch, origin)).await.unwrap().is_empty());
@@ -157,8 +159,10 @@ async fn an_unwritable_target_is_named() {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(conveyor_connector_sdk::conformance::TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
-    let mut sink = FileSinkConnector::default().open(context(config)).await.unwrap();
+    let mut sink = FileSinkConnector::default().open(context(config), Arc::new(NoStaging)).await.unwrap();
     let ids = conveyor_model::origin::RowIds::Range { start: 0, len: 1 };
     let origin = conveyor_model::Origin::new("s".into(), "x".into(), ids);
     let error = sink.write(conveyor_model::Batch::new(rows(0, 1), origin)).await.unwrap_err();

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use async_trait::async_trait;
 use conveyor_connector_sdk::conformance::{SinkCase, TestClock, check_sink};
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{SinkConnector, SinkContext};
+use conveyor_model::sink::{NoStaging, SinkConnector, SinkContext};
 use conveyor_model::{Epoch, Incarnation, Kind, PipelineId};
 use futures::stream::BoxStream;
 use futures::{FutureExt, TryStreamExt};
@@ -127,6 +127,8 @@ fn context(config: Value, incarnation: u64) -> SinkContext {
         subtask: 0,
         parallelism: 1,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     }
 }
 
@@ -159,8 +161,10 @@ async fn what_a_store_does_not_copy_in_one_request_is_copied_in_pieces() {
     let before = small.refused.load(Ordering::SeqCst);
     let config = json!({"path": "sim://small/x.ndjson"});
     let connector = FileSinkConnector::default();
-    let mut sink =
-        connector.open(SinkContext { name: "case".into(), ..context(config.clone(), 9) }).await.unwrap();
+    let mut sink = connector
+        .open(SinkContext { name: "case".into(), ..context(config.clone(), 9) }, Arc::new(NoStaging))
+        .await
+        .unwrap();
     sink.write(batch(100, 10)).await.unwrap();
     let staged = sink.prepare(Epoch(9)).await.unwrap();
     let again = SinkContext {
@@ -168,7 +172,13 @@ async fn what_a_store_does_not_copy_in_one_request_is_copied_in_pieces() {
         name: "case".into(),
         ..context(config.clone(), 9)
     };
-    connector.committer(again).await.unwrap().commit(Epoch(9), &staged, true).await.unwrap();
+    connector
+        .committer(again, Arc::new(NoStaging))
+        .await
+        .unwrap()
+        .commit(Epoch(9), &staged, true)
+        .await
+        .unwrap();
     assert!(small.refused.load(Ordering::SeqCst) > before);
     assert_eq!(read_path(&config).await.len(), 70);
 }
@@ -189,7 +199,7 @@ async fn a_sink_that_missed_an_upload_is_broken_for_good_and_its_successor_write
     let switch = away.clone();
     check_sink(&case.outage(move |down| switch.down.store(down, Ordering::SeqCst))).await;
 
-    let mut open = sink.open(context(folder, 1)).await.unwrap();
+    let mut open = sink.open(context(folder, 1), Arc::new(NoStaging)).await.unwrap();
     open.write(batch(0, 10)).await.unwrap();
     away.down.store(true, Ordering::SeqCst);
     assert_eq!(open.prepare(Epoch(1)).await.unwrap_err().kind(), Kind::Unavailable);
@@ -207,7 +217,7 @@ async fn objects_are_called_as_their_values_are_and_what_an_earlier_version_has_
     let names = store("names");
     let config = json!({"path": "sim://names/Größe", "format": "ndjson", "partitionBy": ["name"]});
     let connector = FileSinkConnector::default();
-    let mut sink = connector.open(context(config.clone(), 1)).await.unwrap();
+    let mut sink = connector.open(context(config.clone(), 1), Arc::new(NoStaging)).await.unwrap();
     let values = arrow::array::StringViewArray::from(vec!["N/A", "AT&T", "ü~1"]);
     let ids = arrow::array::Int64Array::from(vec![1, 2, 3]);
     let amounts = arrow::array::Float64Array::from(vec![0.5; 3]);
@@ -216,7 +226,7 @@ async fn objects_are_called_as_their_values_are_and_what_an_earlier_version_has_
     sink.write(super::batch_of(rows)).await.unwrap();
     let staged = sink.prepare(Epoch(1)).await.unwrap();
     connector
-        .committer(context(config.clone(), 1))
+        .committer(context(config.clone(), 1), Arc::new(NoStaging))
         .await
         .unwrap()
         .commit(Epoch(1), &staged, false)
@@ -244,7 +254,13 @@ async fn objects_are_called_as_their_values_are_and_what_an_earlier_version_has_
         .delete(&Path::parse("Größe/_conveyor/default.p.s/manifests/1.json").unwrap())
         .await
         .unwrap();
-    connector.committer(context(config, 2)).await.unwrap().commit(Epoch(1), &staged, false).await.unwrap();
+    connector
+        .committer(context(config, 2), Arc::new(NoStaging))
+        .await
+        .unwrap()
+        .commit(Epoch(1), &staged, false)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

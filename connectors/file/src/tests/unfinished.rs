@@ -8,7 +8,7 @@ use conveyor_connector_sdk::conformance::TestClock;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, NoStaging, SinkConnector, SinkContext};
 use conveyor_model::{Epoch, Incarnation, Kind, PipelineId, Result};
 use serde_json::{Value, json};
 
@@ -34,6 +34,8 @@ fn context(config: &Value, columns: &[&str], incarnation: u64) -> SinkContext {
         subtask: 0,
         parallelism: 1,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     }
 }
 
@@ -42,11 +44,17 @@ fn holder(life: &str, incarnation: u64) -> Holder {
 }
 
 async fn committer(config: &Value, columns: &[&str], incarnation: u64) -> Box<dyn Committer> {
-    FileSinkConnector::default().committer(context(config, columns, incarnation)).await.unwrap()
+    FileSinkConnector::default()
+        .committer(context(config, columns, incarnation), Arc::new(NoStaging))
+        .await
+        .unwrap()
 }
 
 async fn stage(config: &Value, columns: &[&str], incarnation: u64, epoch: u64) -> Vec<StagedRef> {
-    let mut sink = FileSinkConnector::default().open(context(config, columns, incarnation)).await.unwrap();
+    let mut sink = FileSinkConnector::default()
+        .open(context(config, columns, incarnation), Arc::new(NoStaging))
+        .await
+        .unwrap();
     sink.write(batch_of(rows(epoch, columns))).await.unwrap();
     sink.prepare(Epoch(epoch)).await.unwrap()
 }
@@ -238,15 +246,21 @@ async fn a_file_that_a_replay_was_the_first_to_make_is_the_pipelines_own() {
     };
     let connector = FileSinkConnector::default();
     let appends = json!({"path": text(&path), "existing": "append"});
-    let mut sink = connector.open(replay(appends.clone())).await.unwrap();
+    let mut sink = connector.open(replay(appends.clone()), Arc::new(NoStaging)).await.unwrap();
     sink.write(batch_of(rows(1, &["id"]))).await.unwrap();
     let staged = sink.prepare(Epoch(1)).await.unwrap();
-    connector.committer(replay(appends)).await.unwrap().commit(Epoch(1), &staged, true).await.unwrap();
+    connector
+        .committer(replay(appends), Arc::new(NoStaging))
+        .await
+        .unwrap()
+        .commit(Epoch(1), &staged, true)
+        .await
+        .unwrap();
     run(&json!({"path": text(&path)}), &["id"], 2, true).await.unwrap();
     assert_eq!(ids(&path).await.len(), 20);
     // This does not apply to another pipeline.
     let other =
         SinkContext { pipeline: PipelineId::new("default", "q"), ..replay(json!({"path": text(&path)})) };
-    let error = connector.committer(other).await.unwrap().ledger().await.unwrap_err();
+    let error = connector.committer(other, Arc::new(NoStaging)).await.unwrap().ledger().await.unwrap_err();
     assert_eq!(error.code(), "target-exists");
 }

@@ -18,7 +18,6 @@
 
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::rebuild::Rebuild;
 use conveyor_model::sink::SinkContext;
 use conveyor_model::{Epoch, Incarnation, PipelineId};
 
@@ -77,7 +76,7 @@ impl Layout {
             tag: Self::tag(&context.pipeline, &context.name),
             extension: plan.extension.clone(),
             single: plan.single.is_some(),
-            rebuild: Rebuild::of(&context.config).map(|of| RebuildNames::new(context, plan, &of.by)),
+            rebuild: context.rebuild.as_ref().map(|of| RebuildNames::new(context, plan, &of.by)),
         }
     }
 

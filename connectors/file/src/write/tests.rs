@@ -25,6 +25,8 @@ fn open(config: Value, rows: &RecordBatch) -> FileSink {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
     FileSink::open(SinkConfig::from_config(&context.config).unwrap(), context, &EnvSecrets).unwrap()
 }

@@ -15,8 +15,10 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::results::ResultEpoch;
-use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::sink::{
+    Committer, CommitterAbilities, Countable, Holdings, Resettable, ResultTarget, SinkContext, Staging,
+};
+use conveyor_model::trash::Cause;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -69,10 +71,10 @@ impl Publisher {
         Self {
             ledger: Ledger::new(&context.pipeline, &context.name),
             retry: target.config.connection.catalog.retry(),
+            policy: Policy::of(&context),
             target,
             context,
             staging,
-            policy: Policy::default(),
             holder: None,
             seen: BTreeMap::new(),
             reached: None,
@@ -370,42 +372,6 @@ impl Committer for Publisher {
         }
     }
 
-    async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        let (context, table) = (self.context.clone(), self.target.config.table.clone());
-        replace::holdings(&context, table, async { Ok(self.clearable().await? == Some(Clearable::Table(0))) })
-            .await
-    }
-
-    async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        if self.target.config.mode != WriteMode::Append {
-            return Ok(None);
-        }
-        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
-            return Ok(Some(Clearable::Table(0)));
-        };
-        Ok(Some(Clearable::Table(rows_of(&self.live(&table).await?))))
-    }
-
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.policy.retention = retention;
-    }
-
-    async fn clear(&mut self) -> Result<()> {
-        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else { return Ok(()) };
-        // The rows stay if the run could not write new ones.
-        self.target.fitted(&table)?;
-        let mut edit = Edit { removed: self.live(&table).await?, ..Edit::default() };
-        Ledger::forget_lineage(&table, &mut edit);
-        let life = self.ledger.read(&table)?.unwrap_or_default().entry.life;
-        let record = self.policy.record(&self.context, &life, Cause::Reset, &table.name);
-        let trashed = trash::keep(record, &mut edit);
-        self.send(&table, table.clone(), edit, Record::default()).await?;
-        if let Some(record) = trashed {
-            trash::announce(&record, &table, "");
-        }
-        Ok(())
-    }
-
     async fn owner(&mut self) -> Result<Option<String>> {
         Ok(self
             .records()
@@ -418,25 +384,6 @@ impl Committer for Publisher {
     async fn other_sinks(&mut self) -> Vec<String> {
         let table = async { self.target.catalog.find(&self.target.config.name()?).await }.await;
         table.ok().flatten().map(|table| self.ledger.others(&table)).unwrap_or_default()
-    }
-
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
-        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
-            return Ok(Some(true));
-        };
-        Ok(Some(!table.has_data_files().await?))
-    }
-
-    async fn can_replace_result(&mut self) -> Result<bool> {
-        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
-            return Ok(false);
-        };
-        Ok(is_own_result(&self.target, &table)
-            && self.ledger.read(&table)?.is_some_and(|record| record.replaces))
-    }
-
-    fn set_result(&mut self, epoch: ResultEpoch) {
-        self.is_whole = epoch.is_whole;
     }
 
     /// With `{_table}`, there is no ledger before the first rows.
@@ -464,6 +411,10 @@ impl Committer for Publisher {
 
     fn set_waiting(&mut self, waiting: Waiting) {
         self.retry.set_waiting(waiting);
+    }
+
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
@@ -504,5 +455,83 @@ impl Committer for Publisher {
         }
         self.has_committed |= !by_table.is_empty();
         Ok(())
+    }
+}
+
+impl CommitterAbilities for Publisher {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
+        Some(self)
+    }
+
+    fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Publisher {
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        let (context, table) = (self.context.clone(), self.target.config.table.clone());
+        replace::holdings(&context, table, async { Ok(self.clearable().await? == Some(Clearable::Table(0))) })
+            .await
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        if self.target.config.mode != WriteMode::Append {
+            return Ok(None);
+        }
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
+            return Ok(Some(Clearable::Table(0)));
+        };
+        Ok(Some(Clearable::Table(rows_of(&self.live(&table).await?))))
+    }
+}
+
+#[async_trait]
+impl Resettable for Publisher {
+    fn has_partial_commit(&self) -> bool {
+        false
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else { return Ok(()) };
+        // The rows stay if the run could not write new ones.
+        self.target.fitted(&table)?;
+        let mut edit = Edit { removed: self.live(&table).await?, ..Edit::default() };
+        Ledger::forget_lineage(&table, &mut edit);
+        let life = self.ledger.read(&table)?.unwrap_or_default().entry.life;
+        let record = self.policy.record(&self.context, &life, Cause::Reset, &table.name);
+        let trashed = trash::keep(record, &mut edit);
+        self.send(&table, table.clone(), edit, Record::default()).await?;
+        if let Some(record) = trashed {
+            trash::announce(&record, &table, "");
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl ResultTarget for Publisher {
+    async fn is_empty(&mut self) -> Result<bool> {
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
+            return Ok(true);
+        };
+        Ok(!table.has_data_files().await?)
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
+            return Ok(false);
+        };
+        Ok(is_own_result(&self.target, &table)
+            && self.ledger.read(&table)?.is_some_and(|record| record.replaces))
+    }
+
+    fn set_result(&mut self, epoch: ResultEpoch) {
+        self.is_whole = epoch.is_whole;
     }
 }

@@ -7,9 +7,9 @@ use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
-use conveyor_model::sink::Committer;
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Claim, Clearable, Rebuild, Receipt, Replacement};
+use conveyor_model::sink::{Committer, CommitterAbilities, Countable, Holdings, Rebuildable};
+use conveyor_model::trash::Cause;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
@@ -201,17 +201,53 @@ impl Committer for Replacer {
         self.edit(&table, Vec::new()).await.map(|_| None)
     }
 
-    async fn adopt_replayed(&mut self, rows: u64) -> Result<()> {
-        let Some(table) = self.find().await?.filter(|_| self.sink.target.config.existing.is_none()) else {
-            return Ok(());
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.sink.set_waiting(waiting);
+    }
+
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
+    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        let id = uuid::Uuid::new_v4().to_string();
+        let table = loop {
+            match self.replace(staged, &id).await {
+                Ok(table) => break table,
+                Err(error) => self.sink.retry.pause(error).await?,
+            }
         };
-        let entry = replace::with_replayed(&self.sink.ledger.read(&table)?.unwrap_or_default().entry, rows);
-        let record = Record { entry, ..Record::default() };
-        self.sink.send(&table, table.clone(), Edit::default(), record).await.map(drop)
+        self.sink.retry.done();
+        self.sink.maintain(table).await;
+        Ok(())
+    }
+}
+
+impl CommitterAbilities for Replacer {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Replacer {
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        Ok(None)
     }
 
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
         self.sink.clearable().await
+    }
+}
+
+#[async_trait]
+impl Rebuildable for Replacer {
+    async fn claims(&mut self) -> Result<Vec<Claim>> {
+        Ok(Vec::new())
     }
 
     async fn can_resume(&mut self, staged: &[StagedRef]) -> Result<bool> {
@@ -230,28 +266,20 @@ impl Committer for Replacer {
         Ok(())
     }
 
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.sink.set_trash_retention(retention);
+    async fn adopt_replayed(&mut self, rows: u64) -> Result<()> {
+        let Some(table) = self.find().await?.filter(|_| self.sink.target.config.existing.is_none()) else {
+            return Ok(());
+        };
+        let entry = replace::with_replayed(&self.sink.ledger.read(&table)?.unwrap_or_default().entry, rows);
+        let record = Record { entry, ..Record::default() };
+        self.sink.send(&table, table.clone(), Edit::default(), record).await.map(drop)
     }
 
     fn replacement(&self) -> Replacement {
         self.replacement.clone()
     }
 
-    fn set_waiting(&mut self, waiting: Waiting) {
-        self.sink.set_waiting(waiting);
-    }
-
-    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        let id = uuid::Uuid::new_v4().to_string();
-        let table = loop {
-            match self.replace(staged, &id).await {
-                Ok(table) => break table,
-                Err(error) => self.sink.retry.pause(error).await?,
-            }
-        };
-        self.sink.retry.done();
-        self.sink.maintain(table).await;
-        Ok(())
+    fn receipt(&self) -> Option<Receipt> {
+        None
     }
 }

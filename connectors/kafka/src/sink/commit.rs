@@ -11,7 +11,8 @@ use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
-use conveyor_model::sink::{Committer, SinkContext, Staging};
+use conveyor_model::results::ResultEpoch;
+use conveyor_model::sink::{Committer, CommitterAbilities, ResultTarget, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
@@ -258,11 +259,6 @@ impl Committer for Transactions {
             .collect()
     }
 
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
-        let Some(name) = &self.target.config.topic else { return Ok(None) };
-        self.target.is_empty(name).await.map(Some)
-    }
-
     async fn owner(&mut self) -> Result<Option<String>> {
         let state = self.read().await?;
         let is_free = state.entry.life.is_empty() || is_gone(&state, &self.topic_id().await?);
@@ -282,7 +278,32 @@ impl Committer for Transactions {
         self.retry.set_waiting(waiting);
     }
 
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
         self.apply(Change::Commit(epoch, staged)).await
     }
+}
+
+impl CommitterAbilities for Transactions {
+    /// Only with a single topic.
+    fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        self.target.config.topic.is_some().then_some(self)
+    }
+}
+
+#[async_trait]
+impl ResultTarget for Transactions {
+    async fn is_empty(&mut self) -> Result<bool> {
+        let Some(name) = &self.target.config.topic else { return Ok(false) };
+        self.target.is_empty(name).await
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn set_result(&mut self, _: ResultEpoch) {}
 }

@@ -16,8 +16,11 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::results::{ResultEpoch, target_emptied};
-use conveyor_model::sink::{Committer, Holdings, Refused, SinkContext, Staging};
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::sink::{
+    Committer, CommitterAbilities, Countable, Holdings, Refused, Resettable, ResultTarget, SinkContext,
+    Staging,
+};
+use conveyor_model::trash::Cause;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 
@@ -70,7 +73,7 @@ impl Publisher {
         Ok(Self {
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             connection: Some(settings.connect().await?),
-            trash: Policy::default(),
+            trash: Policy::of(&context),
             temporary: String::new(),
             holder: None,
             newest: None,
@@ -361,77 +364,6 @@ impl Committer for Publisher {
         if self.can_clear() { replace::start_over(&self.settings.table) } else { self.ledger.release() }
     }
 
-    async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        let table = &self.settings.table;
-        let is_empty = async {
-            let connection = self.settings.connect().await?;
-            let is_readable = format!("has_table_privilege((SELECT oid {}), 'SELECT')", table.in_catalog());
-            Ok(!connection.is(&table.exists()).await?
-                || connection.is(&is_readable).await?
-                    && connection.is(&format!("NOT EXISTS (SELECT FROM {})", table.sql())).await?)
-        };
-        replace::holdings(&self.context, table, is_empty).await
-    }
-
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
-        let connection = self.take_connection().await?;
-        let is_empty = result::is_empty(&connection, &self.settings.table).await?;
-        self.connection = Some(connection);
-        Ok(Some(is_empty))
-    }
-
-    async fn can_replace_result(&mut self) -> Result<bool> {
-        let has_ledger = self.ledger().await?.is_some();
-        result::is_replaceable(&self.take_connection().await?, &self.settings, &self.context, has_ledger)
-            .await
-    }
-
-    fn set_result(&mut self, epoch: ResultEpoch) {
-        self.result = Some(epoch);
-    }
-
-    async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        if !self.can_clear() {
-            return Ok(None);
-        }
-        Ok(Some(Clearable::Table(target::count(&self.take_connection().await?, &self.settings.table).await?)))
-    }
-
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.trash.retention = retention;
-    }
-
-    async fn clear(&mut self) -> Result<()> {
-        let connection = self.take_connection().await?;
-        let Self { settings, context, ledger, .. } = &*self;
-        let life = ledger.begin(&connection).await?.life;
-        let mut trashed = None;
-        if target::count(&connection, &settings.table).await? > 0 {
-            // The rows stay if the run could not write new ones.
-            let table = Target::open(&connection, settings, &context.schema).await?.table;
-            let policy = self.trash;
-            if let Some(record) = policy.record(context, &life, Cause::Reset, &settings.table) {
-                trashed = trash::keep(&connection, settings, policy, record, (&table, "true")).await?;
-                trash::delete_visible(&connection, &table).await?;
-            } else {
-                cascades::delete(&connection, &table, Rows::All).await?;
-            }
-        }
-        ledger.create(&connection).await?;
-        let lineage = Ledger::of_lineage(settings);
-        if lineage.read(&connection).await? != Entry::default() {
-            connection.run(&lineage.upsert(&Entry::default())).await?;
-        }
-        // If the reset does not follow, the next start finds that epochs are missing.
-        ledger
-            .commit(&connection, &Entry { epoch: context.forgotten.map(|_| Epoch(0)), ..Entry::default() })
-            .await?;
-        if let Some(record) = trashed {
-            record.announce(&trash::query(settings, &record), "");
-        }
-        Ok(())
-    }
-
     async fn other_sinks(&mut self) -> Vec<String> {
         let Ok(connection) = self.take_connection().await else { return Vec::new() };
         self.ledger.other_sinks(&connection, &self.settings.table).await.unwrap_or_default()
@@ -490,11 +422,109 @@ impl Committer for Publisher {
         self.settings.server.set_waiting(waiting);
     }
 
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
         while let Err(error) = self.publish(epoch, staged).await {
             tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await;
         }
         self.outage.end(&self.settings.server);
         Ok(())
+    }
+}
+
+impl CommitterAbilities for Publisher {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
+        Some(self)
+    }
+
+    fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Publisher {
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        let table = &self.settings.table;
+        let is_empty = async {
+            let connection = self.settings.connect().await?;
+            let is_readable = format!("has_table_privilege((SELECT oid {}), 'SELECT')", table.in_catalog());
+            Ok(!connection.is(&table.exists()).await?
+                || connection.is(&is_readable).await?
+                    && connection.is(&format!("NOT EXISTS (SELECT FROM {})", table.sql())).await?)
+        };
+        replace::holdings(&self.context, table, is_empty).await
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        if !self.can_clear() {
+            return Ok(None);
+        }
+        Ok(Some(Clearable::Table(target::count(&self.take_connection().await?, &self.settings.table).await?)))
+    }
+}
+
+#[async_trait]
+impl Resettable for Publisher {
+    fn has_partial_commit(&self) -> bool {
+        false
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        let connection = self.take_connection().await?;
+        let Self { settings, context, ledger, .. } = &*self;
+        let life = ledger.begin(&connection).await?.life;
+        let mut trashed = None;
+        if target::count(&connection, &settings.table).await? > 0 {
+            // The rows stay if the run could not write new ones.
+            let table = Target::open(&connection, settings, &context.schema).await?.table;
+            let policy = self.trash;
+            if let Some(record) = policy.record(context, &life, Cause::Reset, &settings.table) {
+                trashed = trash::keep(&connection, settings, policy, record, (&table, "true")).await?;
+                trash::delete_visible(&connection, &table).await?;
+            } else {
+                cascades::delete(&connection, &table, Rows::All).await?;
+            }
+        }
+        ledger.create(&connection).await?;
+        let lineage = Ledger::of_lineage(settings);
+        if lineage.read(&connection).await? != Entry::default() {
+            connection.run(&lineage.upsert(&Entry::default())).await?;
+        }
+        // If the reset does not follow, the next start finds that epochs are missing.
+        ledger
+            .commit(&connection, &Entry { epoch: context.forgotten.map(|_| Epoch(0)), ..Entry::default() })
+            .await?;
+        if let Some(record) = trashed {
+            record.announce(&trash::query(settings, &record), "");
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl ResultTarget for Publisher {
+    async fn is_empty(&mut self) -> Result<bool> {
+        let connection = self.take_connection().await?;
+        let is_empty = result::is_empty(&connection, &self.settings.table).await?;
+        self.connection = Some(connection);
+        Ok(is_empty)
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        let has_ledger = self.ledger().await?.is_some();
+        result::is_replaceable(&self.take_connection().await?, &self.settings, &self.context, has_ledger)
+            .await
+    }
+
+    fn set_result(&mut self, epoch: ResultEpoch) {
+        self.result = Some(epoch);
     }
 }

@@ -11,9 +11,9 @@ use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Clearable, Rebuild, Replacement};
-use conveyor_model::sink::Committer;
-use conveyor_model::trash::{Cause, Retention};
+use conveyor_model::rebuild::{Claim, Clearable, Rebuild, Receipt, Replacement};
+use conveyor_model::sink::{Committer, CommitterAbilities, Countable, Holdings, Rebuildable};
+use conveyor_model::trash::Cause;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 
@@ -248,6 +248,74 @@ impl Committer for Replacer {
         Ok(None)
     }
 
+    /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        let connection = self.sink.take_connection().await?;
+        trash::expire(&connection, &self.sink.settings, self.sink.trash, &self.sink.context, &by.life).await;
+        Ok(())
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.sink.set_waiting(waiting);
+    }
+
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
+    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        while let Err(error) = self.replace(epoch, staged).await {
+            tokio::time::sleep(self.sink.outage.pause(&self.sink.settings.server, error)?).await;
+        }
+        self.sink.outage.end(&self.sink.settings.server);
+        Ok(())
+    }
+}
+
+impl CommitterAbilities for Replacer {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Replacer {
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        Ok(None)
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        Ok(Some(Clearable::Table(
+            count(&self.sink.take_connection().await?, &self.sink.settings.table).await?,
+        )))
+    }
+}
+
+#[async_trait]
+impl Rebuildable for Replacer {
+    async fn claims(&mut self) -> Result<Vec<Claim>> {
+        Ok(Vec::new())
+    }
+
+    /// A new writer would not find the conflicts with the rows that are staged already.
+    async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
+        let connection = self.sink.take_connection().await?;
+        connection.run("BEGIN").await?;
+        let target =
+            columns::as_replaced(&connection, &self.sink.settings, &self.sink.context.schema).await?;
+        connection.run("ROLLBACK").await?;
+        Ok(!target.rows_interact())
+    }
+
+    /// Nothing is staged at the target.
+    async fn discard(&mut self, _: &[StagedRef]) -> Result<()> {
+        Ok(())
+    }
+
     async fn adopt_replayed(&mut self, rows: u64) -> Result<()> {
         let (connection, own) = (self.sink.take_connection().await?, self.record());
         if self.sink.settings.existing.is_some() {
@@ -262,46 +330,11 @@ impl Committer for Replacer {
         Ok(connection.run("COMMIT").await?)
     }
 
-    async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        Ok(Some(Clearable::Table(
-            count(&self.sink.take_connection().await?, &self.sink.settings.table).await?,
-        )))
-    }
-
-    /// A new writer would not find the conflicts with the rows that are staged already.
-    async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
-        let connection = self.sink.take_connection().await?;
-        connection.run("BEGIN").await?;
-        let target =
-            columns::as_replaced(&connection, &self.sink.settings, &self.sink.context.schema).await?;
-        connection.run("ROLLBACK").await?;
-        Ok(!target.rows_interact())
-    }
-
-    /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
-    async fn claim(&mut self, by: &Holder) -> Result<()> {
-        let connection = self.sink.take_connection().await?;
-        trash::expire(&connection, &self.sink.settings, self.sink.trash, &self.sink.context, &by.life).await;
-        Ok(())
-    }
-
-    fn set_trash_retention(&mut self, retention: Retention) {
-        self.sink.set_trash_retention(retention);
-    }
-
     fn replacement(&self) -> Replacement {
         self.replacement.clone()
     }
 
-    fn set_waiting(&mut self, waiting: Waiting) {
-        self.sink.set_waiting(waiting);
-    }
-
-    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        while let Err(error) = self.replace(epoch, staged).await {
-            tokio::time::sleep(self.sink.outage.pause(&self.sink.settings.server, error)?).await;
-        }
-        self.sink.outage.end(&self.sink.settings.server);
-        Ok(())
+    fn receipt(&self) -> Option<Receipt> {
+        None
     }
 }

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::{Gathered, PART_BYTES};
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::Rebuild;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
@@ -76,7 +75,7 @@ impl Writer {
             context: context.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             had_table: false,
-            is_rebuild: Rebuild::of(&context.config).is_some(),
+            is_rebuild: context.rebuild.is_some(),
             routes: Routes::default(),
             rejected: None,
             session: None,

@@ -10,7 +10,7 @@ use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use conveyor_model::connector::Registry;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::SinkContext;
+use conveyor_model::sink::{NoStaging, SinkContext};
 use conveyor_model::source::{Read, SavedRecords, Source, SourceContext};
 use conveyor_model::{Batch, Epoch, Incarnation, Origin, PipelineId, Positions};
 use serde_json::Value;
@@ -110,8 +110,13 @@ impl Case<'_> {
             parallelism: 1,
             forgotten: None,
             clock: Arc::new(TestClock::default()),
+            rebuild: None,
+            earlier_output: Default::default(),
         };
-        let mut sink = self.registry.sinks[self.connector].open(context).await.expect("the sink opens");
+        let mut sink = self.registry.sinks[self.connector]
+            .open(context, Arc::new(NoStaging))
+            .await
+            .expect("the sink opens");
         assert!(sink.write(Batch::new(rows, origin)).await.expect("the sink writes").is_empty());
         sink.prepare(Epoch(1)).await.expect("the sink flushes");
     }

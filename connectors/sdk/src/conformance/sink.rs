@@ -95,22 +95,23 @@ impl SinkCase {
             schema: self.rows[0].schema(),
             incarnation: Incarnation(incarnation),
             mode: self.mode,
-            delivery: self.connector.delivery(),
+            delivery: self.connector.delivery(&self.config),
             subtask,
             parallelism: 2,
             forgotten: None,
             clock: Arc::new(TestClock::default()),
+            rebuild: None,
+            earlier_output: Default::default(),
         }
     }
 
     async fn sink(&self, incarnation: u64, subtask: u32) -> Box<dyn Sink> {
-        let sink = self.connector.open_staged(self.context(incarnation, subtask), self.staging.clone()).await;
+        let sink = self.connector.open(self.context(incarnation, subtask), self.staging.clone()).await;
         sink.unwrap_or_else(|e| panic!("the sink does not open: {e}"))
     }
 
     async fn committer(&self, incarnation: u64) -> Box<dyn Committer> {
-        let committer =
-            self.connector.committer_staged(self.context(incarnation, 0), self.staging.clone()).await;
+        let committer = self.connector.committer(self.context(incarnation, 0), self.staging.clone()).await;
         committer.unwrap_or_else(|e| panic!("the committer does not open: {e}"))
     }
 
@@ -153,7 +154,7 @@ pub async fn check_sink(case: &SinkCase) {
     if case.read_back.is_none() {
         return check_blind(case).await;
     }
-    if case.connector.delivery() == Delivery::AtLeastOnce {
+    if case.connector.delivery(&case.config) == Delivery::AtLeastOnce {
         return check_at_least_once(case).await;
     }
     check_exactly_once(case).await;

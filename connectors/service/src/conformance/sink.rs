@@ -60,6 +60,8 @@ async fn write(suite: &Suite, rows: &RecordBatch) -> Seen {
         parallelism: 1,
         forgotten: None,
         clock: suite.clock.clone(),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
     let mut sink = suite.adapter().open_sink(suite.service.clone(), context, Arc::new(NoStaging)).await?;
     let writing = async {

@@ -242,7 +242,7 @@ async fn planned_sink(ledger: bool) -> (Fake, SinkContext) {
     let context = SinkContext {
         pipeline: request.pipeline,
         name: request.name,
-        delivery: grpc().delivery_with(&config),
+        delivery: grpc().delivery(&config),
         config,
         schema: request.schema,
         incarnation: Incarnation(1),
@@ -251,6 +251,8 @@ async fn planned_sink(ledger: bool) -> (Fake, SinkContext) {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
     (fake, context)
 }
@@ -280,7 +282,7 @@ async fn a_sink_that_breaks_the_promise_of_its_ledger_is_noticed() {
     replaced.config["endpoint"] = unledgered.config["endpoint"].clone();
     for (context, why) in [(context, "its ledger does not say so"), (replaced, "keeps no ledger")] {
         let mut committer =
-            grpc().committer_staged(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+            grpc().committer(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
         let error = committer.commit(Epoch(1), &[], false).await.unwrap_err();
         assert!(error.code() == "service-ledger" && error.message().contains(why), "{error}");
     }
@@ -293,7 +295,7 @@ async fn a_sinks_exception_costs_only_the_row_that_causes_it() {
     let mut moved = context.config.clone();
     moved["endpoint"] = Value::from("elsewhere:1");
     assert_eq!(grpc().target(&moved), grpc().target(&context.config));
-    let mut sink = grpc().open_staged(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+    let mut sink = grpc().open(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
     let origin = Origin::new("in".into(), "split".into(), RowIds::Range { start: 0, len: 8 });
     let refused = sink.write(Batch::new(rows(-8, 8), origin)).await.unwrap();
     let refused: Vec<_> = refused.iter().map(|(row, error)| (*row, &*error.code)).collect();

@@ -28,7 +28,7 @@ impl SinkConnector for Offline {
         self.0.descriptor()
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::life::Holder;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
-use conveyor_model::rebuild::{Support, is_rebuild, sink_config};
+use conveyor_model::rebuild::{Support, earlier_output, for_sink, is_rebuild};
 use conveyor_model::relational::is_script;
 use conveyor_model::sink::{NoStaging, SinkContext};
 use conveyor_model::transform::RemoteStep;
@@ -81,14 +81,13 @@ impl Replay<'_> {
         let Some(connector) = self.registry.sinks.get(sink.connector.as_str()) else { return Ok(()) };
         // The committer only changes a count, which does not record who has written it.
         let by = Holder { life: String::new(), incarnation: Incarnation(0), start: String::new() };
-        let config = sink_config(self.plan, sink, self.registry, by);
         if !Support::of(sink, self.registry).can_replace() {
             return Ok(());
         }
         let context = SinkContext {
             pipeline: self.plan.pipeline.clone(),
             name: sink.name.as_str().into(),
-            config,
+            config: sink.config.clone(),
             schema: node.schema.clone(),
             incarnation: Incarnation(0),
             mode: self.plan.mode,
@@ -96,8 +95,14 @@ impl Replay<'_> {
             subtask: 0,
             parallelism: node.parallelism,
             forgotten: None,
+            rebuild: for_sink(self.plan, sink, self.registry, by),
+            earlier_output: earlier_output(self.plan, sink, self.registry),
             clock: Arc::new(SystemClock::new()),
         };
-        connector.committer_staged(context, Arc::new(NoStaging)).await?.adopt_replayed(rows).await
+        let mut committer = connector.committer(context, Arc::new(NoStaging)).await?;
+        match committer.as_rebuildable() {
+            Some(target) => target.adopt_replayed(rows).await,
+            None => Ok(()),
+        }
     }
 }

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::markers;
-use crate::facts::{Rebuild, Upserts};
+use crate::facts::Upserts;
 
 /// A fact of type `T` that the planner or the engine adds to a connector's settings.
 #[derive(Debug)]
@@ -26,11 +26,6 @@ impl ConfigFact<String> {
     pub const CODE_HASH: Self = Self::new(markers::CODE);
 }
 
-impl ConfigFact<Rebuild> {
-    /// For a sink that can replace rows, in a rebuild.
-    pub(crate) const REBUILD: Self = Self::new(markers::SINK_REBUILD);
-}
-
 impl ConfigFact<Upserts> {
     /// For a source of files, which decides what is new while it is opened: its pipeline only upserts the rows.
     pub const UPSERTS: Self = Self::new(markers::UPSERTS);
@@ -40,8 +35,6 @@ impl ConfigFact<bool> {
     /// For a discovery: the source has `otherFields: keep`. Declared columns then select nothing, and there may be no column at all.
     /// A connector that reads JSON objects answers with [`SchemaFact::HAS_MESSAGES`](crate::facts::SchemaFact::HAS_MESSAGES).
     pub const KEEPS_OTHER_FIELDS: Self = Self::new(markers::KEEPS_OTHER_FIELDS);
-    /// For a sink that can replace rows: the job has `onReset: replace`.
-    pub(crate) const RESET_REPLACES: Self = Self::new(markers::SINK_RESET_REPLACES);
 }
 
 impl<T: Serialize + DeserializeOwned> ConfigFact<T> {

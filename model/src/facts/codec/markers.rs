@@ -96,8 +96,6 @@ pub(super) const MISSING_ROWS: &str = "#missing ";
 pub const QUERIED: &str = "queriedTables";
 pub(super) const KEEPS_OTHER_FIELDS: &str = "#otherFields";
 pub(super) const UPSERTS: &str = "#upserts";
-pub(super) const SINK_REBUILD: &str = "#rebuild";
-pub(super) const SINK_RESET_REPLACES: &str = "#resetReplaces";
 
 // Keys of a schema's metadata.
 

@@ -354,6 +354,4 @@ fn config_facts_have_their_released_forms() {
     let mut config = json!({"queriedTables": ["orders"], "a": 1, "b": 2});
     assert_eq!(ConfigFact::QUERIED_TABLES.take(&mut config), Some(vec!["orders".to_owned()]));
     assert_eq!(config.to_string(), r#"{"a":1,"b":2}"#);
-    ConfigFact::RESET_REPLACES.set(&mut config, &true);
-    assert_eq!(config["#resetReplaces"], true);
 }

@@ -16,6 +16,7 @@ use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::reset::Superseded;
+use conveyor_model::sink::missing_ability;
 use conveyor_model::{Incarnation, NodeId, Result};
 
 pub(super) use self::orders::Orders;
@@ -86,7 +87,8 @@ impl Removals {
         let id = &plan.pipeline;
         let after = PipelineState { forgotten: state.newest_published(), ..state.clone() };
         for (node, sink) in plan.sinks().filter(|(node, _)| self.cleared.contains(&node.id)) {
-            let mut target = checks.targets.open(plan, (node, sink), &after).await?;
+            let mut committer = checks.targets.open(plan, (node, sink), &after).await?;
+            let target = committer.as_resettable().ok_or_else(|| missing_ability(sink, "Resettable"))?;
             target.clear().await.map_err(|e| e.at(&sink.name))?;
         }
         self.orders.record(checks, id).await?;

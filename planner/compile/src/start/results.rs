@@ -26,12 +26,14 @@ enum Content {
 
 async fn gather(checks: &Checks<'_>, request: Request<'_>, sink: (&Node, &SinkPlan)) -> Answer<Content> {
     let question = async {
-        let mut target = checks.targets.open(request.plan, sink, request.state).await?;
-        Ok(match target.is_empty().await? {
-            None => Content::Unknown,
-            Some(true) => Content::Empty,
-            Some(false) if target.can_replace_result().await? => Content::Replaceable(target.ledger().await?),
-            Some(false) => Content::Rows,
+        let mut committer = checks.targets.open(request.plan, sink, request.state).await?;
+        let Some(target) = committer.as_result_target() else { return Ok(Content::Unknown) };
+        Ok(if target.is_empty().await? {
+            Content::Empty
+        } else if target.can_replace_result().await? {
+            Content::Replaceable(committer.ledger().await?)
+        } else {
+            Content::Rows
         })
     };
     ask(checks.time_limit(), question).await

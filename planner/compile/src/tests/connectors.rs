@@ -9,9 +9,13 @@ use conveyor_model::connector::fields::{optional, required};
 use conveyor_model::connector::{ConnectorSpec, Descriptor, FieldKind};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::rebuild::{Claim, Clearable, Support};
+use conveyor_model::rebuild::{Claim, Clearable, Receipt, Replacement, Support};
+use conveyor_model::results::ResultEpoch;
 use conveyor_model::runs::WriteMode;
-use conveyor_model::sink::{Committer, Holdings, Product, SinkConnector, SinkContext};
+use conveyor_model::sink::{
+    Committer, CommitterAbilities, Countable, Holdings, Product, Rebuildable, Resettable, ResultTarget,
+    SinkConnector, SinkContext, Staging,
+};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, EarlierInput, Pushdown, Source, SourceCheckpoint, SourceConnector,
     SourceContext,
@@ -167,7 +171,7 @@ impl SinkConnector for Target {
         descriptor
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -217,9 +221,8 @@ impl SinkConnector for Target {
         self.is_folder
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
-        let replaces =
-            context.config["replaces"] == true || conveyor_model::rebuild::reset_replaces(&context.config);
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
+        let replaces = context.config["replaces"] == true || context.earlier_output.reset_replaces;
         let health = if context.config["proxy"] == "retired" { Health::Down } else { self.health };
         Ok(Box::new(Self { health, replaces, ..self.clone() }))
     }
@@ -236,6 +239,39 @@ impl Committer for Target {
         self.answer("owner", self.owner.clone()).await
     }
 
+    async fn other_sinks(&mut self) -> Vec<String> {
+        self.answer("other_sinks", self.other_sinks.clone()).await.unwrap_or_default()
+    }
+
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
+    async fn commit(&mut self, _: Epoch, _: &[StagedRef], _: bool) -> Result<()> {
+        panic!("a check commits nothing")
+    }
+}
+
+impl CommitterAbilities for Target {
+    fn as_countable(&mut self) -> Option<&mut dyn Countable> {
+        Some(self)
+    }
+
+    fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
+        Some(self)
+    }
+
+    fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {
+        Some(self)
+    }
+
+    fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Countable for Target {
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
         self.holdings_health.answer(()).await?;
         let held = Holdings {
@@ -252,7 +288,10 @@ impl Committer for Target {
         let rows = if self.is_folder { Clearable::Listed(self.rows) } else { Clearable::Table(self.rows) };
         self.answer("clearable", Some(rows)).await
     }
+}
 
+#[async_trait]
+impl Resettable for Target {
     fn has_partial_commit(&self) -> bool {
         self.has_partial_commit
     }
@@ -260,28 +299,46 @@ impl Committer for Target {
     async fn clear(&mut self) -> Result<()> {
         self.answer("clear", ()).await
     }
+}
 
+#[async_trait]
+impl Rebuildable for Target {
     async fn claims(&mut self) -> Result<Vec<Claim>> {
         self.answer("claims", self.claims.clone()).await
-    }
-
-    async fn other_sinks(&mut self) -> Vec<String> {
-        self.answer("other_sinks", self.other_sinks.clone()).await.unwrap_or_default()
-    }
-
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
-        self.answer("is_empty", Some(self.rows == 0)).await
-    }
-
-    async fn can_replace_result(&mut self) -> Result<bool> {
-        self.answer("can_replace_result", self.can_replace_result).await
     }
 
     async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
         self.answer("can_resume", self.rows > 0).await
     }
 
-    async fn commit(&mut self, _: Epoch, _: &[StagedRef], _: bool) -> Result<()> {
-        panic!("a check commits nothing")
+    /// Nothing is staged at the target.
+    async fn discard(&mut self, _: &[StagedRef]) -> Result<()> {
+        Ok(())
     }
+
+    /// No count of rows is kept.
+    async fn adopt_replayed(&mut self, _: u64) -> Result<()> {
+        Ok(())
+    }
+
+    fn replacement(&self) -> Replacement {
+        Replacement::Superseded
+    }
+
+    fn receipt(&self) -> Option<Receipt> {
+        None
+    }
+}
+
+#[async_trait]
+impl ResultTarget for Target {
+    async fn is_empty(&mut self) -> Result<bool> {
+        self.answer("is_empty", self.rows == 0).await
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        self.answer("can_replace_result", self.can_replace_result).await
+    }
+
+    fn set_result(&mut self, _: ResultEpoch) {}
 }

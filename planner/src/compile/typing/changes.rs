@@ -110,8 +110,8 @@ impl Typing<'_> {
             let help = "let it append; for a report, use `top` with `limit: 1` instead of `table`, and no `emit: updates`";
             self.diags.error_help(codes::NOT_ON_CHANGES, &connector.at, message, help.to_owned());
         }
-        let delivery = found
-            .map_or(self.graph.delivery, |of| of.delivery_with(&connector.config).min(self.graph.delivery));
+        let delivery =
+            found.map_or(self.graph.delivery, |of| of.delivery(&connector.config).min(self.graph.delivery));
         if (by_whole_row || !key.is_empty()) && delivery != Delivery::ExactlyOnce {
             let message = format!(
                 "the sink `{name}` gets a result's changes at least once, so a key that it wrote just before a crash might never be deleted"

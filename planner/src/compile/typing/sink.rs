@@ -89,7 +89,7 @@ impl Typing<'_> {
             if accepted
                 && let Some(config) = self.sink_settings(&def.name.value, connector, &rows)
                 && self.graph.delivery == Delivery::ExactlyOnce
-                && found.delivery_with(&config) == Delivery::AtLeastOnce
+                && found.delivery(&config) == Delivery::AtLeastOnce
             {
                 let why = if self.catalog.is_service_sink(connector) {
                     ", since its service keeps no ledger"

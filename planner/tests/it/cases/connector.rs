@@ -134,7 +134,7 @@ impl SinkConnector for Stub {
     fn replica(&self) -> Option<&dyn ReplicaSink> {
         Some(self)
     }
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
     fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
@@ -254,7 +254,7 @@ impl SinkConnector for Database {
     fn spec(&self) -> &'static ConnectorSpec {
         &DATABASE
     }
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
     fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {

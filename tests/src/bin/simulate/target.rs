@@ -3,6 +3,7 @@
 //! It outlives all processes. Any request may fail, and a transaction may commit but lose its response.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::AsArray;
@@ -11,7 +12,7 @@ use async_trait::async_trait;
 use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Error, Incarnation, Kind, PipelineId, Result, planted, simulation};
 
 use crate::world::{record, violation, with};
@@ -91,7 +92,7 @@ impl SinkConnector for Tables {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -99,11 +100,11 @@ impl SinkConnector for Tables {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(Writer { context, open: Vec::new(), bytes: 0 }))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(Applier(context)))
     }
 }

@@ -251,13 +251,15 @@ impl Driven {
             parallelism: 1,
             forgotten: None,
             clock: Arc::new(TestClock::default()),
+            rebuild: None,
+            earlier_output: Default::default(),
         }
     }
 
     /// Stages this many parts of a hundred rows.
     pub(super) async fn stage(self: &Arc<Self>, parts: i64) -> Vec<StagedRef> {
         let (mut sink, mut staged) =
-            (connector().open_staged(self.context(1), self.clone()).await.unwrap(), Vec::new());
+            (connector().open(self.context(1), self.clone()).await.unwrap(), Vec::new());
         for part in 0..parts {
             let origin = Origin::new("in".into(), "split".into(), RowIds::Range { start: 0, len: 100 });
             assert_eq!(sink.write(Batch::new(hundred(part), origin)).await.unwrap(), []);
@@ -271,7 +273,7 @@ impl Driven {
     }
 
     pub(super) async fn try_committer(self: &Arc<Self>, incarnation: u64) -> Result<Box<dyn Committer>> {
-        let mut committer = connector().committer_staged(self.context(incarnation), self.clone()).await?;
+        let mut committer = connector().committer(self.context(incarnation), self.clone()).await?;
         let holder = Holder {
             life: "life".into(),
             incarnation: Incarnation(incarnation),

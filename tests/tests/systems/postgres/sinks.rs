@@ -71,12 +71,12 @@ impl Writing {
             parallelism: 1,
             forgotten: None,
             clock: Arc::new(TestClock::default()),
+            rebuild: None,
+            earlier_output: Default::default(),
         };
         let (runtime, staging) = (runtime(), Arc::new(Kept::default()));
-        let sink =
-            runtime.block_on(PostgresSink.open_staged(context.clone(), staging.clone())).expect("a sink");
-        let committer =
-            runtime.block_on(PostgresSink.committer_staged(context, staging)).expect("a committer");
+        let sink = runtime.block_on(PostgresSink.open(context.clone(), staging.clone())).expect("a sink");
+        let committer = runtime.block_on(PostgresSink.committer(context, staging)).expect("a committer");
         Self { sink, committer, split: "all", epoch: Epoch(0), staged: Vec::new(), runtime }
     }
 

@@ -189,6 +189,8 @@ mod tests {
             parallelism: 1,
             forgotten: None,
             clock: Arc::new(TestClock::default()),
+            rebuild: None,
+            earlier_output: Default::default(),
         };
         let plan =
             SinkPlan::new(SinkConfig::from_config(&context.config).unwrap(), &context.schema, context.mode)

@@ -93,7 +93,8 @@ async fn gather(
         let mut committer = checks.targets.open(request.plan, (node, sink), state).await?;
         // A file sink also checks its output here, which the later checks report.
         let epoch = if_usable(committer.ledger().await)?.flatten();
-        let ledger = Ledger { epoch, has_partial_commit: committer.has_partial_commit() };
+        let has_partial_commit = committer.as_resettable().is_some_and(|target| target.has_partial_commit());
+        let ledger = Ledger { epoch, has_partial_commit };
         let is_foreign = epoch > state.newest_published()
             || committer.owner().await?.is_some_and(|life| life != state.life);
         let clearable = if is_foreign || replaces { committer.clearable().await? } else { None };

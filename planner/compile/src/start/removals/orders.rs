@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use conveyor_epoch::reset::one_time_source;
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
-use conveyor_model::rebuild::Clearable;
+use conveyor_model::rebuild::{Clearable, EarlierOutput, earlier_output};
 use conveyor_model::reset::ResetTargets;
 use conveyor_model::state::StateStore as _;
 use conveyor_model::{Epoch, Kind, PipelineId, Result};
@@ -121,10 +121,9 @@ async fn has_kept_rows(
     sink: (&Node, &SinkPlan),
     is_rebuilt: bool,
 ) -> Result<bool> {
-    let mut committer = checks.targets.open(plan, sink, state).await?;
-    if !is_rebuilt {
-        committer.keep_earlier_output();
-    }
+    let earlier =
+        EarlierOutput { must_stay: !is_rebuilt, ..earlier_output(plan, sink.1, checks.targets.registry) };
+    let mut committer = checks.targets.open_with(plan, sink, state, earlier).await?;
     if let Some(held) = committer.holdings().await? {
         return Ok(held.rows > held.new);
     }

@@ -96,7 +96,11 @@ async fn gather<'a>(
         // This fails with `target-exists` for output that must not be replaced.
         committer.ledger().await?;
         let rows = if loss.is_some() { committer.clearable().await? } else { None };
-        Ok(Content { claims: committer.claims().await?, rows })
+        let claims = match committer.as_rebuildable() {
+            Some(target) => target.claims().await?,
+            None => Vec::new(),
+        };
+        Ok(Content { claims, rows })
     };
     let content = ask(checks.time_limit_unless(needs_claims(request, sink.1)), question).await;
     let mut scripts = Vec::new();

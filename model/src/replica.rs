@@ -42,10 +42,13 @@ pub trait ReplicaSource: Send + Sync {
         false
     }
 
-    /// Whether a query can name its tables: see [`QUERIED`](crate::results::QUERIED).
+    /// Whether a query can name its tables: see [`queried_tables`](crate::source::DiscoverRequest::queried_tables).
     fn offers_tables(&self, _config: &Value) -> bool {
         false
     }
+
+    /// Completes the settings for the discovery of a source whose tables a query names, so that the manifest need not list them.
+    fn offer_all_tables(&self, _config: &mut Value) {}
 
     /// The database's own answer to the query of a result; `None` if it does not have all the tables.
     /// Each source comes with the name that the query has for its one table, unless the query names the tables themselves.

@@ -8,7 +8,6 @@ use crate::facts::Refill;
 pub use crate::facts::SourceTable;
 use crate::ids::{Epoch, NodeId};
 use crate::manifest::Manifest;
-pub use crate::markers::QUERIED;
 use crate::plan::{Node, Plan};
 use crate::relational::{CONSOLIDATE, TABLE};
 use crate::step::Step;

@@ -8,11 +8,11 @@ mod moved;
 mod records;
 mod reread;
 mod set_aside;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 
@@ -25,9 +25,10 @@ pub use self::records::{RecordChange, SavedRecords};
 pub(crate) use self::reread::no_rereader;
 pub use self::reread::{Reread, Rereader};
 pub use self::set_aside::SetAside;
+pub use self::usage::{FirstEventTime, Usage};
 use crate::connector::Probe;
 use crate::dead_letter::Rejected;
-use crate::facts::{ConfigFact, SchemaFact};
+use crate::facts::SchemaFact;
 pub use crate::input_files::{InputFiles, Sampling};
 pub use crate::markers::RECORDS_POSITION;
 use crate::plan::Mode;
@@ -60,9 +61,6 @@ pub struct SourceRows {
     /// Input bytes consumed by this read.
     pub bytes: u64,
 }
-
-/// Finds the first event time among rows, in microseconds since 1970.
-pub type FirstEventTime = Arc<dyn Fn(&RecordBatch) -> Option<i64> + Send + Sync>;
 
 /// One subtask of a source. Driven by one task, never concurrently.
 #[async_trait]
@@ -143,20 +141,6 @@ pub trait Source: Send {
         None
     }
 
-    /// Says that sinks apply this source's changes to tables, by these key columns. Called before the first read.
-    fn set_applied(&mut self, _keys: Vec<String>) {}
-
-    /// Says what all sinks of this source's separate tables need after `ALTER TABLE`. Called before the first read.
-    fn set_migration(&mut self, _needs: crate::changes::Migration) {}
-
-    /// Says that `table` steps hold the [tables](crate::results::SourceTable) in the source's schema, and names those whose rows they
-    /// lack. The source must read these again before the next checkpoint. Called before the first read.
-    fn set_missing_tables(&mut self, _names: &[String]) {}
-
-    /// Says that rows may be delivered again, because the job only upserts them. A [plain query](crate::runs::Queries) is then asked
-    /// again if it was read to its end, or if it cannot be resumed. Its rows get new identities. Called before the first read.
-    fn allow_repeats(&mut self) {}
-
     /// Takes the records of the last read that exist nowhere else after the commit, each with its position. A row that fails in a
     /// later step has its record in its dead letter.
     fn take_originals(&mut self) -> Vec<(u64, bytes::Bytes)> {
@@ -173,10 +157,6 @@ pub trait Source: Send {
     fn is_in_snapshot(&self) -> bool {
         false
     }
-
-    /// Provides the means to compute [`Source::unopened_event_time_us`]. Called once, before the first read, if
-    /// the source has an event time.
-    fn set_first_event_time(&mut self, _first: FirstEventTime) {}
 
     /// This subtask's total bytes and bytes read so far, if known; for progress display.
     fn progress(&self) -> Option<(u64, u64)> {
@@ -220,13 +200,6 @@ pub trait Source: Send {
     /// processing is slow and barriers wait for the current batch. A source that cannot control its batch
     /// size may ignore it.
     fn set_batch_rows(&mut self, _rows: usize) {}
-
-    /// Says that the rows are the versions of an as-of join, which has not started yet. A source of a table's changes may then treat its
-    /// backlog as a [snapshot](Self::is_in_snapshot), in which the order of event times means nothing. Called before the first read.
-    fn set_versions(&mut self) {}
-
-    /// Says that the pipeline is a rebuild, so no later run has to recognize this input. Called before the first read.
-    fn set_rebuild(&mut self) {}
 
     /// Offers filters, each with its column. The source may count the rows that they drop as pruned, but must still reject
     /// the same records. Called before the first read.
@@ -287,7 +260,7 @@ impl Examined {
     /// Says that the records are JSON objects, if the request asks. `outside` has the columns that are not among their fields.
     #[must_use]
     pub fn of_messages(mut self, request: &DiscoverRequest, outside: Vec<String>) -> Self {
-        if request.keeps_other_fields() {
+        if request.keeps_other_fields {
             SchemaFact::HAS_MESSAGES.set(Arc::make_mut(&mut self.discovered.schema), &outside);
         }
         self
@@ -312,13 +285,11 @@ pub struct DiscoverRequest {
     pub declared: Vec<arrow_schema::FieldRef>,
     /// Job or streaming.
     pub mode: Mode,
-}
-
-impl DiscoverRequest {
-    /// See [`ConfigFact::KEEPS_OTHER_FIELDS`].
-    pub fn keeps_other_fields(&self) -> bool {
-        ConfigFact::KEEPS_OTHER_FIELDS.get(&self.config) == Some(true)
-    }
+    /// The source has `otherFields: keep`. Declared columns then select nothing, and there may be no column at all. A connector that
+    /// reads JSON objects answers with [`Examined::of_messages`].
+    pub keeps_other_fields: bool,
+    /// The names in `FROM` that may be tables of a source that [offers some](crate::replica::ReplicaSource::offers_tables).
+    pub queried_tables: Vec<String>,
 }
 
 /// What a subtask needs to open.
@@ -349,6 +320,8 @@ pub struct SourceContext {
     pub batch_rows: usize,
     /// Committed positions of all splits of the source, across all subtasks.
     pub restore: Positions,
+    /// What the pipeline does with the rows.
+    pub usage: Usage,
     /// The clock.
     pub clock: Arc<dyn Clock>,
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use conveyor_model::PipelineId;
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
-use conveyor_model::facts::ConfigFact;
 use conveyor_model::lookup::LookupRequest;
 use conveyor_model::plan::DlqPlan;
 use conveyor_model::source::DiscoverRequest;
@@ -190,18 +189,17 @@ impl Objects {
             let mut config = connector.config.clone();
             if let Some(registered) = self.shared.registry.sources.get(connector.name.as_str()) {
                 registered.descriptor().apply_edition(graph.settings.edition, graph.mode, &mut config);
-            }
-            if !s.queried.is_empty() {
-                ConfigFact::QUERIED_TABLES.set(&mut config, &s.queried);
-            }
-            if s.keeps_other_fields.is_some() {
-                ConfigFact::KEEPS_OTHER_FIELDS.set(&mut config, &true);
+                if let Some(replica) = registered.replica().filter(|_| !s.queried.is_empty()) {
+                    replica.offer_all_tables(&mut config);
+                }
             }
             let request = DiscoverRequest {
                 name: Arc::from(s.name.value.as_str()),
                 config,
                 declared: s.declared.clone(),
                 mode: graph.mode,
+                keeps_other_fields: s.keeps_other_fields.is_some(),
+                queried_tables: s.queried.clone(),
             };
             Some((connector.name.clone(), request))
         });

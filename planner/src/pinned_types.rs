@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Fields, Schema};
 use conveyor_model::columns::Columns;
-use conveyor_model::facts::ConfigFact;
 use conveyor_model::message::is_hidden;
 use conveyor_model::plan::{Mode, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
@@ -56,11 +55,8 @@ pub fn without_input(
     request: &DiscoverRequest,
 ) -> Option<DiscoverRequest> {
     let before = same_source(plan, connector, request)?;
-    let (mut config, declared) = (before.config.clone(), discovered(before).cloned().collect());
-    if request.keeps_other_fields() {
-        ConfigFact::KEEPS_OTHER_FIELDS.set(&mut config, &true);
-    }
-    Some(DiscoverRequest { name: request.name.clone(), config, declared, mode: Mode::Streaming })
+    let (config, declared) = (before.config.clone(), discovered(before).cloned().collect());
+    Some(DiscoverRequest { config, declared, mode: Mode::Streaming, ..request.clone() })
 }
 
 /// Fields, and the members of structs among them, in the order that they had. New ones come last.
@@ -135,9 +131,11 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
 
 /// Whether the source had these settings and declared columns.
 fn is_same(before: &SourcePlan, request: &DiscoverRequest, finds: &[&str]) -> bool {
-    let mut config = request.config.clone();
-    ConfigFact::KEEPS_OTHER_FIELDS.take(&mut config);
-    let (Value::Object(had), Value::Object(asked)) = (&before.config, &config) else { return false };
+    // Its columns follow the tables that the queries name.
+    if !request.queried_tables.is_empty() {
+        return false;
+    }
+    let (Value::Object(had), Value::Object(asked)) = (&before.config, &request.config) else { return false };
     let columns = Columns::of(&before.full_schema);
     let declared = request
         .declared
@@ -165,7 +163,14 @@ mod tests {
 
     fn request(config: Value, declared: &[(&str, DataType)]) -> DiscoverRequest {
         let declared = schema(declared).fields().iter().cloned().collect();
-        DiscoverRequest { name: "s".into(), config, declared, mode: Mode::Streaming }
+        DiscoverRequest {
+            name: "s".into(),
+            config,
+            declared,
+            mode: Mode::Streaming,
+            keeps_other_fields: false,
+            queried_tables: Vec::new(),
+        }
     }
 
     #[test]

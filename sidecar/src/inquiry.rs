@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use conveyor_model::connector::Registry;
 use conveyor_model::service::ServiceRef;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Positions, Result};
 use conveyor_proto::inquiry::{Request, SourceAnswer};
 use conveyor_proto::v1;
 
@@ -86,7 +86,7 @@ async fn ask(registry: &Registry, policy: ServicePolicy, inquiry: &v1::Inquiry) 
     let answer = match request {
         Request::Source(request) => {
             let source = policy.permit(name, registry.sources.get(name), |c| c.service(&request.config))?;
-            serde_json::to_vec(&SourceAnswer(source.examine(&request).await?))
+            serde_json::to_vec(&SourceAnswer(source.examine(&request, &Positions::new()).await?))
         }
         Request::Transform(request) => {
             let transform = policy.permit(name, registry.transform(name), |c| c.service(&request.config))?;

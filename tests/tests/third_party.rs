@@ -15,7 +15,8 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Pushdown, Read, SavedRecords, Source, SourceConnector, SourceContext,
+    SourceRows,
 };
 use conveyor_model::{
     Batch, Epoch, Error, Incarnation, Kind, Origin, Position, Positions, Result, SplitState,
@@ -52,7 +53,7 @@ impl SourceConnector for Numbers {
         Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes: Vec::new() })
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let mut next = BTreeMap::new();
         for (number, split) in (0..).zip(["even", "odd"]) {
             if number % i64::from(context.parallelism) == i64::from(context.subtask) {

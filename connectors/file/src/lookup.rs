@@ -16,7 +16,6 @@ use conveyor_model::predicate::Predicate;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
-use serde_json::Value;
 
 use crate::base::config::SourceConfig;
 use crate::codes;
@@ -52,7 +51,8 @@ impl FileLookup {
     async fn table(&self, config: SourceConfig, request: &LookupRequest) -> Result<Found> {
         let (settings, aside) = (&request.config, Known::default());
         let found =
-            discover::look(settings, config, &*self.secrets, &request.declared, Mode::Job, &aside).await?;
+            discover::look(settings, config, &*self.secrets, &request.declared, Mode::Job, false, &aside)
+                .await?;
         let reading = read::tables::Reading { mode: Mode::Job, is_first_read: true, was_read: &|_| false };
         read::tables::check(&found.files, &found.config, reading).await?;
         Ok(found)

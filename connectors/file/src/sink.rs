@@ -15,7 +15,6 @@ use conveyor_model::settings::ConnectorSettings as _;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
 use conveyor_objects::EnvSecrets;
-use serde_json::Value;
 
 use super::{edit, probe};
 use crate::base::config::{Format, by_output_name};

@@ -69,7 +69,16 @@ impl FileSourceConnector {
         aside: &Known,
     ) -> Result<Examined> {
         let DiscoverRequest { config: settings, declared, mode, .. } = request;
-        let found = discover::look(settings, config.clone(), &*self.secrets, declared, *mode, aside).await;
+        let found = discover::look(
+            settings,
+            config.clone(),
+            &*self.secrets,
+            declared,
+            *mode,
+            request.keeps_other_fields,
+            aside,
+        )
+        .await;
         let mut found = found.map_err(|e| e.at(&request.name))?;
         if *mode == Mode::Job
             && let Some(sizes) = statistics::of(&found, !declared.is_empty()).await
@@ -85,7 +94,7 @@ impl FileSourceConnector {
         if *mode == Mode::Job && has_parquet {
             OptionalConditions::LocalTimes.declare(Arc::make_mut(&mut found.schema));
         }
-        let outside = if request.keeps_other_fields() { found.outside_of_messages()? } else { None };
+        let outside = if request.keeps_other_fields { found.outside_of_messages()? } else { None };
         let discovered = Discovered {
             schema: found.schema,
             projection: true,

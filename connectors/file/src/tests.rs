@@ -77,9 +77,16 @@ async fn open_declared(
     declared: Vec<FieldRef>,
 ) -> Result<Box<dyn Source>> {
     let connector = FileSourceConnector::default();
-    let request = DiscoverRequest { name: "s".into(), config: config.clone(), declared, mode };
-    let examined = connector.examine(&request).await?;
-    connector.open(SourceContext { ordered, ..context(examined, mode, restore) }).await
+    let request = DiscoverRequest {
+        name: "s".into(),
+        config: config.clone(),
+        declared,
+        mode,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
+    let examined = connector.examine(&request, &Positions::new()).await?;
+    connector.open(SourceContext { ordered, ..context(examined, mode, restore) }, None).await
 }
 
 /// The context for a file source's only subtask, with all columns.
@@ -99,6 +106,7 @@ fn context(examined: Examined, mode: Mode, restore: Positions) -> SourceContext 
         batch_rows: 10,
         restore,
         clock: Arc::new(TestClock::default()),
+        usage: Default::default(),
     }
 }
 

@@ -168,6 +168,7 @@ impl Watch {
         let same = (&of.pipeline, &of.name, &of.config) == (&by.pipeline, &by.name, &by.config)
             && (of.mode, of.ordered, of.parallelism) == (by.mode, by.ordered, by.parallelism)
             && key.saved.as_ref().map(list) == saved.map(list)
+            && of.usage.upserts == by.usage.upserts
             && of.restore == by.restore;
         same && key.joined.insert(by.subtask)
     }

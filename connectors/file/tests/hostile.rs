@@ -105,8 +105,14 @@ fn seeds() -> Vec<(&'static str, Vec<u8>)> {
 async fn rows(path: String, filtered: bool) -> Result<usize> {
     let connector = FileSourceConnector::default();
     let config = json!({"path": path, "rangeBytes": 4096});
-    let request =
-        DiscoverRequest { name: "s".into(), config: config.clone(), declared: Vec::new(), mode: Mode::Job };
+    let request = DiscoverRequest {
+        name: "s".into(),
+        config: config.clone(),
+        declared: Vec::new(),
+        mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
     let schema = connector.discover(&request).await?.schema;
     let mut predicate = Predicate::default();
     if filtered {
@@ -127,8 +133,9 @@ async fn rows(path: String, filtered: bool) -> Result<usize> {
         batch_rows: 64,
         restore: Positions::new(),
         clock: Arc::new(Still),
+        usage: Default::default(),
     };
-    let mut source = connector.open(context).await?;
+    let mut source = connector.open(context, None).await?;
     let mut rows = 0;
     loop {
         match source.read().await? {

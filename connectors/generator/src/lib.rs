@@ -408,6 +408,7 @@ mod tests {
                 batch_rows: 1000,
                 restore: restore.clone(),
                 clock: clock.clone(),
+                usage: Default::default(),
             };
             all.push(Generator.open(Config::from_config(&context.config).unwrap(), context).await.unwrap());
         }

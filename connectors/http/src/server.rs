@@ -161,7 +161,7 @@ impl Config {
         }
         let columns = self.with_request_columns(&request.declared);
         Ok((
-            if request.keeps_other_fields() {
+            if request.keeps_other_fields {
                 Arc::new(Schema::new(columns))
             } else {
                 declared_schema(&columns)?

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::{Abilities, Probe};
-use conveyor_model::facts::{ConfigFact, SchemaFact};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::settings::ConnectorSettings;
 use conveyor_model::source::{
     DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
@@ -55,11 +55,6 @@ enum ReadMode {
 impl Config {
     fn validate(&mut self, written: &Value) -> Result<()> {
         let has = |setting: &str| written.get(setting).is_some();
-        if ConfigFact::QUERIED_TABLES.get(written).is_some() && !has("tables") {
-            let mut all = written.clone();
-            all["tables"] = json!(["*.*"]);
-            return Self::from_config(&all).map(|config| *self = config);
-        }
         let (of_query, of_changes) = (names::<query::Settings>(), names::<changes::Settings>());
         let (mode, own, others) = match self.mode.map_or(has("query"), |mode| mode == ReadMode::Query) {
             true => ("query", of_query, of_changes),
@@ -135,12 +130,10 @@ impl TypedSource for PostgresSource {
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let server = Server::new(&config.server, READER)?;
-        if let Some((of, names)) = config
-            .changes
-            .as_ref()
-            .zip(ConfigFact::QUERIED_TABLES.get(&request.config).filter(|names| !names.is_empty()))
-        {
-            return of.examine_queried(&Connection::open(&server).await?, request, &names).await;
+        if let Some(of) = config.changes.as_ref().filter(|_| !request.queried_tables.is_empty()) {
+            return of
+                .examine_queried(&Connection::open(&server).await?, request, &request.queried_tables)
+                .await;
         }
         if let Some(of) = config.changes.as_ref().filter(|of| of.is_separate()) {
             return of.examine_separate(&Connection::open(&server).await?, request).await;

@@ -35,9 +35,6 @@ pub trait Poll: Sized + Send + 'static {
     /// See [`Source::set_waiting`].
     fn set_waiting(&mut self, waiting: Waiting);
 
-    /// See [`Source::allow_repeats`].
-    fn allow_repeats(&mut self) {}
-
     /// Whether no rows can follow a position, not even in a later run.
     fn is_done(_position: &Self::Position) -> bool {
         false
@@ -180,12 +177,6 @@ impl<P: Poll> Source for Reader<P> {
     fn set_waiting(&mut self, waiting: Waiting) {
         if let Task::New(poller) = &mut self.task {
             poller.set_waiting(waiting);
-        }
-    }
-
-    fn allow_repeats(&mut self) {
-        if let Task::New(poller) = &mut self.task {
-            poller.allow_repeats();
         }
     }
 

@@ -6,7 +6,6 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
-use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Descriptor, Probe};
 use conveyor_model::facts::SchemaFact;
 use conveyor_model::hash::fnv1a;
@@ -16,11 +15,12 @@ use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::{Role, Table};
 use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext,
+    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceConnector, SourceContext,
 };
 use conveyor_model::transform::{
     CallError, Described, InputSample, Transform, TransformConnector, TransformContext, TransformRequest,
 };
+use conveyor_model::{Positions, Result};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
@@ -161,10 +161,10 @@ impl SourceConnector for Connector {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
+        Ok(self.examine(request, &Positions::new()).await?.discovered)
     }
 
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+    async fn examine(&self, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         if !(self.parse)(&request.config)?.key.is_empty() {
             return Err(invalid("a source sends no rows, so it cannot use `balance: key`")
                 .help("remove `balance` and `key`"));
@@ -215,7 +215,7 @@ impl SourceConnector for Connector {
         SourceConnector::open(self, context).await
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let (service, protocol) = self.reach(&context.config).await?;
         protocol.adapter().open_source(service, context).await
     }

@@ -90,7 +90,7 @@ impl TypedSource for Stdin {
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let format = config.format()?;
-        let has_messages = request.keeps_other_fields() && format == TextFormat::Ndjson;
+        let has_messages = request.keeps_other_fields && format == TextFormat::Ndjson;
         let schema = match format {
             TextFormat::Lines => format.infer(&[], true, &request.declared)?.schema,
             _ if request.declared.is_empty() && !has_messages => {

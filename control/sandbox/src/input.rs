@@ -13,7 +13,8 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::progress::Progress;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Pushdown, Read, SavedRecords, Source, SourceConnector, SourceContext,
+    SourceRows,
 };
 use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, RowRef, SplitState};
 use tokio::sync::watch;
@@ -116,7 +117,7 @@ impl SourceConnector for Sources {
         self.inputs.discover_source(&request.name)
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let splits = splits(&self.inputs.sources, &context.name)?.clone();
         let restored = |split| context.restore.get(&split_name(split))?.position.0.as_u64();
         let own = (context.subtask as usize..splits.len()).step_by(context.parallelism as usize);

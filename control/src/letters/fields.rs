@@ -212,6 +212,7 @@ impl RecordSource {
             batch_rows: 2,
             restore: Default::default(),
             clock: Arc::new(SystemClock::new()),
+            usage: Default::default(),
         }
     }
 }

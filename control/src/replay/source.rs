@@ -13,7 +13,8 @@ use conveyor_model::manifest::Manifest;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Pushdown, Read, SavedRecords, Source, SourceConnector, SourceContext,
+    SourceRows,
 };
 use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, RowRef, SplitState};
 use conveyor_store::dlq::{retype, schema};
@@ -125,7 +126,7 @@ impl SourceConnector for DeadLetterSource {
         Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes: Vec::new() })
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let config: Config = serde_json::from_value(context.config.clone()).map_err(|e| {
             Error::runtime(codes::REPLAY_CONFIG, "the plan of a replay is damaged").because(e)
         })?;

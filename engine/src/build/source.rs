@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use conveyor_epoch::Backoff;
-use conveyor_model::facts::{ConfigFact, Upserts};
+use conveyor_model::facts::Upserts;
 use conveyor_model::plan::{Late, Node, SourcePlan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::Queries;
-use conveyor_model::source::{Source, SourceContext};
+use conveyor_model::source::{Source, SourceContext, Usage};
 use conveyor_model::{Error, Result, TaskId, Watermark};
 
 use super::Builder;
@@ -39,6 +39,7 @@ impl Builder<'_> {
             batch_rows: self.shared.config.batch_rows,
             restore: self.restored.positions(&node.name),
             clock: self.shared.clock.clone(),
+            usage: Usage::default(),
         };
         let corrector = self.corrections.as_ref().and_then(|all| InputCorrector::new(all, &mut context));
         (context, corrector)
@@ -73,54 +74,37 @@ impl Builder<'_> {
         })?;
         let waits = self.metrics.node(node.id).waits().clone();
         let mut backoff = Backoff::new(source.retry).told(waits.place());
-        let reads_files = connector.descriptor().abilities.files.is_some();
-        let upserts = Upserts::of(self.plan(), &self.components.registry).filter(|_| reads_files);
+        let usage = self.usage(node, source, id, connector.descriptor().abilities.files.is_some())?;
         loop {
-            let (mut context, _) = self.source_context(node, source, id);
-            if let Some(upserts) = &upserts {
-                ConfigFact::UPSERTS.set(&mut context.config, upserts);
-            }
-            match connector.open_with_records(context, self.restored.records(&node.name)).await {
+            let context = SourceContext { usage: usage.clone(), ..self.source_context(node, source, id).0 };
+            match connector.open(context, Some(self.restored.records(&node.name))).await {
                 Ok(mut opened) => {
-                    if let Some(keys) = topology::applied_by(self.plan(), node.id, &self.components.registry)
-                    {
-                        opened.set_applied(keys);
-                    }
-
-                    opened.set_migration(topology::migration(
-                        self.plan(),
-                        node.id,
-                        &self.components.registry,
-                    ));
-                    if let Some(names) = self.restored.empty.missing_tables(source) {
-                        opened.set_missing_tables(&names);
-                    }
                     opened.set_waiting(waits.place());
-                    if is_rebuild(self.plan()) {
-                        opened.set_rebuild();
-                    }
-                    if Queries::of(self.plan(), &self.components.registry) == Some(Queries::AskedAgain) {
-                        opened.allow_repeats();
-                    }
-                    if let Some(event_time) = &source.event_time {
-                        if event_time.late == Late::Keep
-                            && self.restored.marks.task(id) == Watermark::MIN
-                            && topology::feeds_only_versions(self.plan(), node.id)
-                        {
-                            opened.set_versions();
-                        }
-                        let reader =
-                            Arc::new(TimeReader::with_clock(self.plan(), node, Some(&self.shared.clock))?);
-                        opened.set_first_event_time(first_time(
-                            event_time,
-                            reader,
-                            self.shared.clock.clone(),
-                        ));
-                    }
                     return Ok(opened);
                 }
                 Err(error) => tokio::time::sleep(backoff.after(error.at(&source.name))?).await,
             }
         }
+    }
+
+    fn usage(&self, node: &Node, source: &SourcePlan, id: TaskId, reads_files: bool) -> Result<Usage> {
+        let (plan, registry) = (self.plan(), &self.components.registry);
+        let mut usage = Usage {
+            applied_by: topology::applied_by(plan, node.id, registry),
+            migration: topology::migration(plan, node.id, registry),
+            missing_tables: self.restored.empty.missing_tables(source),
+            allows_repeats: Queries::of(plan, registry) == Some(Queries::AskedAgain),
+            upserts: Upserts::of(plan, registry).filter(|_| reads_files),
+            is_rebuild: is_rebuild(plan),
+            ..Usage::default()
+        };
+        if let Some(event_time) = &source.event_time {
+            usage.feeds_versions = event_time.late == Late::Keep
+                && self.restored.marks.task(id) == Watermark::MIN
+                && topology::feeds_only_versions(plan, node.id);
+            let reader = Arc::new(TimeReader::with_clock(plan, node, Some(&self.shared.clock))?);
+            usage.first_event_time = Some(first_time(event_time, reader, self.shared.clock.clone()));
+        }
+        Ok(usage)
     }
 }

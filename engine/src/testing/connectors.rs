@@ -12,7 +12,7 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Read, SavedRecords, Source, SourceConnector, SourceContext, SourceRows,
 };
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Error, Position, Positions, Result, RowRef, SplitState};
@@ -59,7 +59,7 @@ impl SourceConnector for NumberConnector {
         Err(Error::runtime("test", "tests make their plans by hand"))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let mine = |s: &u64| s % u64::from(context.parallelism) == u64::from(context.subtask);
         let splits = (0..self.numbers.splits).filter(mine).map(|s| {
             let name = format!("split-{s:02}");

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Read, SavedRecords, Source, SourceConnector, SourceContext, SourceRows,
 };
 use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, SplitState};
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ impl SourceConnector for FeedConnector {
         Err(Error::runtime("test", "tests make their plans by hand"))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let restored = context.restore.iter().filter(|(split, _)| owns(&context, split));
         let positions = restored.map(|(split, state)| (split.clone(), state.clone())).collect();
         Ok(Box::new(Reader { feeds: self.0.clone(), positions, context, draining: false }))

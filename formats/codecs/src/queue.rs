@@ -64,7 +64,7 @@ impl MessageFormat for Messages {
                 None => fields.push(declared.clone()),
             }
         }
-        if fields.is_empty() && !(request.keeps_other_fields() && self.format() == Format::Json) {
+        if fields.is_empty() && !(request.keeps_other_fields && self.format() == Format::Json) {
             return Err(Error::bad_input(
                 codes::SCHEMA_NEEDED,
                 "the columns are not known, and are inferred only from the messages of a stream that keeps them",

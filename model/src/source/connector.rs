@@ -54,21 +54,14 @@ pub trait SourceConnector: Send + Sync {
     /// `BadInput` if nothing matches or the data does not fit the settings; `Unavailable` otherwise.
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered>;
 
-    /// Like `discover`, but also returns sniffed settings and warnings.
+    /// Like `discover`, but also returns sniffed settings and warnings. `restored` has the saved positions if the pipeline resumes:
+    /// skipped input does not affect the schema.
     ///
     /// # Errors
     /// As for `discover`.
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+    async fn examine(&self, request: &DiscoverRequest, _restored: &Positions) -> Result<Examined> {
         let discovered = self.discover(request).await?;
         Ok(Examined { discovered, config: request.config.clone(), warnings: Vec::new() })
-    }
-
-    /// Like `examine`, for a source resuming from these positions: skipped input does not affect the schema.
-    ///
-    /// # Errors
-    /// As for `discover`.
-    async fn examine_on(&self, request: &DiscoverRequest, _restore: &Positions) -> Result<Examined> {
-        self.examine(request).await
     }
 
     /// Whether the external system declares the schema, as a database does. If so, every start uses the
@@ -238,24 +231,12 @@ pub trait SourceConnector: Send + Sync {
         Ok(())
     }
 
-    /// Opens one subtask.
+    /// Opens one subtask. With `saved`, it may keep [records](Source::keeps_records); without, it must keep everything in its
+    /// positions. The engine always gives them.
     ///
     /// # Errors
     /// As for `discover`; also when a restored position no longer exists.
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>>;
-
-    /// Opens one subtask that may keep records. The engine calls it in place of `open` from
-    /// [`level::THIRD`](crate::level::THIRD) on; a subtask from `open` must keep everything in its positions.
-    ///
-    /// # Errors
-    /// As for `open`.
-    async fn open_with_records(
-        &self,
-        context: SourceContext,
-        _saved: SavedRecords,
-    ) -> Result<Box<dyn Source>> {
-        self.open(context).await
-    }
+    async fn open(&self, context: SourceContext, saved: Option<SavedRecords>) -> Result<Box<dyn Source>>;
 
     /// Opens the only subtask of a dry run; see [`TypedSource::open_read_only`](crate::typed::TypedSource::open_read_only).
     ///

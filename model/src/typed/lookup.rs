@@ -5,7 +5,6 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
-use serde_json::Value;
 
 use crate::Result;
 use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe};

@@ -60,7 +60,7 @@ pub trait TypedSource: Send + Sync {
     /// As for `discover`; also when a restored position does not exist any more.
     async fn open(&self, settings: Self::Settings, context: SourceContext) -> Result<Box<dyn Source>>;
 
-    /// Opens a reader that may keep records; see [`SourceConnector::open_with_records`]. By default it calls `open`.
+    /// Opens a reader that may keep records; see [`SourceConnector::open`]. By default it calls `open`.
     ///
     /// # Errors
     /// As for `open`.
@@ -264,14 +264,10 @@ impl<T: TypedSource> SourceConnector for T {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
+        Ok(self.examine(request, &Positions::new()).await?.discovered)
     }
 
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
-        self.examine_on(request, &Positions::new()).await
-    }
-
-    async fn examine_on(&self, request: &DiscoverRequest, restore: &Positions) -> Result<Examined> {
+    async fn examine(&self, request: &DiscoverRequest, restore: &Positions) -> Result<Examined> {
         TypedSource::discover(self, &T::Settings::from_config(&request.config)?, request, restore).await
     }
 
@@ -379,20 +375,16 @@ impl<T: TypedSource> SourceConnector for T {
         self.read_records_again(context, split, positions, unchanged_since_us, take).await
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        TypedSource::open(self, T::Settings::from_config(&context.config)?, context).await
-    }
-
     async fn open_dry_run(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         self.open_read_only(T::Settings::from_config(&context.config)?, context).await
     }
 
-    async fn open_with_records(
-        &self,
-        context: SourceContext,
-        saved: SavedRecords,
-    ) -> Result<Box<dyn Source>> {
-        self.open_keyed(T::Settings::from_config(&context.config)?, context, saved).await
+    async fn open(&self, context: SourceContext, saved: Option<SavedRecords>) -> Result<Box<dyn Source>> {
+        let settings = T::Settings::from_config(&context.config)?;
+        match saved {
+            Some(saved) => self.open_keyed(settings, context, saved).await,
+            None => TypedSource::open(self, settings, context).await,
+        }
     }
 }
 

@@ -332,15 +332,15 @@ async fn discover(job: &Job<'_>, declared: &Declared) -> Catalog {
         let name = request.name.to_string();
         request.declared.extend(declared.get(&name).into_iter().flatten().cloned());
         let mut examined = match selection.restore.get(id) {
-            Some(restore) => source.examine_on(&request, restore).await,
-            None => source.examine(&request).await,
+            Some(restore) => source.examine(&request, restore).await,
+            None => source.examine(&request, &Positions::new()).await,
         };
         // Input that was read and then removed is no mistake: the source keeps its columns.
         if examined.as_ref().is_err_and(|error| error.code() == codes::NO_FILES)
             && let Some(plan) = selection.kept.get(id).or(selection.ended.get(id))
             && let Some(request) = conveyor_planner::without_input(plan, source.as_ref(), &request)
         {
-            examined = source.examine(&request).await;
+            examined = source.examine(&request, &Positions::new()).await;
         }
         match examined {
             Ok(mut found) => {

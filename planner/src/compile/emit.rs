@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
-use conveyor_model::facts::{ConfigFact, EdgeName, EdgeRole, SchemaFact};
+use conveyor_model::facts::{EdgeName, EdgeRole, SchemaFact};
 use conveyor_model::plan::{
     Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
@@ -228,10 +228,7 @@ impl Emitter<'_> {
         let schema = picked(&full, &projection);
         let (connector, config) =
             def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
-        let mut config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
-        if def.keeps_other_fields.is_some() {
-            ConfigFact::KEEPS_OTHER_FIELDS.take(&mut config);
-        }
+        let config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
         let plan = SourcePlan {
             omitted: self.omitted[source].clone(),
             name: self.flow[v].id.clone(),

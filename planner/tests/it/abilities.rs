@@ -9,7 +9,9 @@ use conveyor_model::connector::{ConnectorSpec, Descriptor, FieldKind, Registry, 
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::Support;
 use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext, Staging};
-use conveyor_model::source::{DiscoverRequest, Discovered, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, SavedRecords, Source, SourceConnector, SourceContext,
+};
 use conveyor_planner::{Document, Objects, Parsed};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -81,7 +83,7 @@ impl SourceConnector for Shelf {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }

@@ -12,7 +12,7 @@ use conveyor_model::plan::{Delivery, Mode, NodeInput, Partition, Plan, Port};
 use conveyor_model::rebuild::Support;
 use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext, Survival,
+    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext, Survival,
 };
 use conveyor_model::step::Op;
 use conveyor_model::windows::Join;
@@ -72,7 +72,7 @@ impl SourceConnector for NoWord {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }
@@ -94,7 +94,7 @@ impl SourceConnector for Fake {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }

@@ -7,7 +7,9 @@ use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Descriptor};
 use conveyor_model::message::{TOMBSTONE, Tombstones};
 use conveyor_model::plan::Plan;
-use conveyor_model::source::{DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext,
+};
 use conveyor_planner::{Catalog, Document, Options};
 
 use crate::support::{catalog, not_here, show};
@@ -33,7 +35,7 @@ impl SourceConnector for Topic {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }

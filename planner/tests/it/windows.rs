@@ -7,7 +7,9 @@ use async_trait::async_trait;
 use conveyor_model::Result;
 use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::plan::{NodeInput, Plan};
-use conveyor_model::source::{DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext,
+};
 use conveyor_planner::lineage::Lineage;
 use conveyor_planner::{GraphFormat, ObjectKind, Options, PlanDiff, StateVerdict};
 use expect_test::expect_file;
@@ -126,7 +128,7 @@ impl SourceConnector for Demanding {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }

@@ -15,12 +15,12 @@ use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::service::ServiceRef;
 use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext, SinkRequest, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Source, SourceConnector, SourceContext, Survival,
+    DiscoverRequest, Discovered, Examined, SavedRecords, Source, SourceConnector, SourceContext, Survival,
 };
 use conveyor_model::transform::{
     Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error, Positions, Result};
 use conveyor_proto::inquiry::{Request, SourceAnswer};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -110,17 +110,17 @@ impl SourceConnector for Proxy<dyn SourceConnector> {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
+        Ok(self.examine(request, &Positions::new()).await?.discovered)
     }
 
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+    async fn examine(&self, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let service = self.inner.service(&request.config);
         let SourceAnswer(examined) =
             ask(&self.leader, self.inner.spec(), service, Request::Source(request.clone())).await?;
         Ok(examined)
     }
 
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         Err(not_on_a_router())
     }
 }

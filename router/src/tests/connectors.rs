@@ -10,7 +10,9 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext, Staging};
-use conveyor_model::source::{DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext,
+};
 use conveyor_model::{Epoch, Error, Result};
 use parking_lot::Mutex;
 
@@ -54,7 +56,7 @@ impl SourceConnector for In {
         })
     }
 
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         never()
     }
 }

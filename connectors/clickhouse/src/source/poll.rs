@@ -67,7 +67,7 @@ struct Poller {
     converter: Converter,
     mode: Mode,
     position: Position,
-    /// See [`Source::allow_repeats`].
+    /// See [`Usage::allows_repeats`](conveyor_model::source::Usage::allows_repeats).
     may_repeat: bool,
     retry: Retry,
     out: Output<Position>,
@@ -80,15 +80,13 @@ pub(super) async fn open(
 ) -> Result<Box<dyn Source>> {
     let (relation, retry) = (config.selected.open().await?, config.selected.server.retry());
     let (schema, mode) = (converter.projected.clone(), context.mode);
-    polling::open(context, schema, |position, out| Poller {
-        config,
-        relation,
-        converter,
-        mode,
-        position,
-        may_repeat: false,
-        retry,
-        out,
+    polling::open(context, schema, |position, out| {
+        let may_repeat = context.usage.allows_repeats;
+        let mut poller = Poller { config, relation, converter, mode, position, may_repeat, retry, out };
+        if may_repeat && poller.position.done {
+            poller.begin_new_result();
+        }
+        poller
     })
 }
 
@@ -118,13 +116,6 @@ impl Poll for Poller {
 
     fn set_waiting(&mut self, waiting: Waiting) {
         self.retry.set_waiting(waiting);
-    }
-
-    fn allow_repeats(&mut self) {
-        self.may_repeat = true;
-        if self.position.done {
-            self.begin_new_result();
-        }
     }
 
     fn is_done(position: &Position) -> bool {

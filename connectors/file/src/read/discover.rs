@@ -14,7 +14,6 @@ use conveyor_formats::infer::JsonTypes;
 use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::cold_sort::ColdSort as _;
-use conveyor_model::facts::ConfigFact;
 use conveyor_model::facts::message::TextColumn;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
@@ -106,6 +105,7 @@ pub(crate) async fn look(
     secrets: &dyn Secrets,
     declared: &[FieldRef],
     mode: Mode,
+    needs_no_column: bool,
     aside: &Known,
 ) -> Result<Found> {
     config.framing.check(config.follow)?;
@@ -117,7 +117,8 @@ pub(crate) async fn look(
     let mut error = None;
     let (mut found, first) = loop {
         let Some(first) = files.iter().find(|f| f.size > 0).or(files.first()).cloned() else {
-            return nothing_yet(settings, config, declared, mode).map_err(|e| error.unwrap_or(e));
+            return nothing_yet(settings, config, declared, mode, needs_no_column)
+                .map_err(|e| error.unwrap_or(e));
         };
         let (settings, config, schema) = (settings.clone(), config.clone(), Arc::new(Schema::empty()));
         let mut found = Found {
@@ -152,9 +153,14 @@ pub(crate) async fn look(
     Ok(found)
 }
 
-fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mode: Mode) -> Result<Found> {
+fn nothing_yet(
+    settings: &Value,
+    config: SourceConfig,
+    declared: &[FieldRef],
+    mode: Mode,
+    needs_no_column: bool,
+) -> Result<Found> {
     let patterns = config.patterns()?.join(", ");
-    let needs_no_column = ConfigFact::KEEPS_OTHER_FIELDS.get(settings) == Some(true);
     if mode == Mode::Streaming && (needs_no_column || !declared.is_empty()) {
         let mut added = config.file_columns.fields(&Schema::empty())?;
         added.retain(|field| declared.iter().all(|other| other.name() != field.name()));

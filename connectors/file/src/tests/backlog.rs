@@ -32,14 +32,22 @@ async fn the_shares_of_subtasks_add_up_in_one_process_or_several() {
         let folder = tempfile::tempdir().unwrap();
         (0..3).for_each(|file| add(folder.path(), file));
         let (config, mode) = (json!({"path": text(folder.path()), "rangeBytes": 16}), Mode::Job);
-        let request = DiscoverRequest { name: "s".into(), config, declared: Vec::new(), mode };
+        let request = DiscoverRequest {
+            name: "s".into(),
+            config,
+            declared: Vec::new(),
+            mode,
+            keeps_other_fields: false,
+            queried_tables: Vec::new(),
+        };
         let connector = FileSourceConnector::default();
-        let first = context(connector.examine(&request).await.unwrap(), mode, Positions::new());
+        let first =
+            context(connector.examine(&request, &Positions::new()).await.unwrap(), mode, Positions::new());
         let mut sources = Vec::new();
         // Sources with different names share nothing, as if they were in different processes.
         for (subtask, name) in (0..).zip(names) {
             let context = SourceContext { subtask, parallelism: 2, name: name.into(), ..first.clone() };
-            sources.push(connector.open(context).await.unwrap());
+            sources.push(connector.open(context, None).await.unwrap());
         }
         let gauges: Vec<_> = sources.iter_mut().map(|source| source.backlog().unwrap()).collect();
         for source in &mut sources {

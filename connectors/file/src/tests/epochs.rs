@@ -11,7 +11,7 @@ use arrow::array::AsArray as _;
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
-    DiscoverRequest, Examined, Read, SavedRecords, Source, SourceConnector as _, SourceContext,
+    DiscoverRequest, Examined, Read, SavedRecords, Source, SourceConnector as _, SourceContext, Usage,
 };
 use conveyor_model::{Positions, Result};
 use serde_json::{Value, json};
@@ -34,6 +34,7 @@ pub(super) struct Pipeline {
     pub(super) keyed: bool,
     /// Whether the source has an event time.
     pub(super) ordered: bool,
+    pub(super) usage: Usage,
     pub(super) running: Vec<Box<dyn Source>>,
     /// What each subtask has saved.
     pub(super) saved: Vec<(Positions, KeyedState)>,
@@ -57,6 +58,7 @@ impl Pipeline {
             parallelism: 2,
             keyed: true,
             ordered: false,
+            usage: Usage::default(),
             running,
             saved,
             splits,
@@ -68,7 +70,14 @@ impl Pipeline {
     pub(super) async fn start(&mut self, mode: Mode) -> Result<()> {
         self.running.clear();
         let (config, declared) = (self.config.clone(), Vec::new());
-        let request = DiscoverRequest { name: "s".into(), config, declared, mode };
+        let request = DiscoverRequest {
+            name: "s".into(),
+            config,
+            declared,
+            mode,
+            keeps_other_fields: false,
+            queried_tables: Vec::new(),
+        };
         let schema = Arc::new(Schema::new(vec![Field::new("id", DataType::Int64, true)]));
         let context = context(Examined::new(&request, schema, Vec::new()), mode, self.positions());
         let kept = self.saved.len() == self.parallelism as usize;
@@ -80,12 +89,10 @@ impl Pipeline {
                 subtask,
                 parallelism: self.parallelism,
                 ordered: self.ordered,
+                usage: self.usage.clone(),
                 ..context.clone()
             };
-            self.running.push(match self.keyed {
-                true => connector.open_with_records(context, records.clone()).await?,
-                false => connector.open(context).await?,
-            });
+            self.running.push(connector.open(context, self.keyed.then(|| records.clone())).await?);
         }
         if !kept {
             self.saved = vec![Default::default(); self.running.len()];

@@ -207,9 +207,17 @@ async fn a_replayed_record_has_the_name_and_time_of_its_file() {
     let config =
         json!({"path": text(dir.path()), "nameColumn": "f", "pathColumn": "p", "modifiedColumn": "at"});
     let connector = FileSourceConnector::default();
-    let request = DiscoverRequest { name: "s".into(), config, declared: Vec::new(), mode: Mode::Job };
-    let context = context(connector.examine(&request).await.unwrap(), Mode::Job, Positions::new());
-    let read = connector.open(context.clone()).await.unwrap().read().await.unwrap();
+    let request = DiscoverRequest {
+        name: "s".into(),
+        config,
+        declared: Vec::new(),
+        mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
+    let context =
+        context(connector.examine(&request, &Positions::new()).await.unwrap(), Mode::Job, Positions::new());
+    let read = connector.open(context.clone(), None).await.unwrap().read().await.unwrap();
     let Read::Rows(read) = read else { panic!("no rows") };
     let row = [format!("n=1|f=é #1.ndjson|p={}|at=1970-01-01T00:01:00Z", text(&file))];
     assert_eq!(show(read.batch.rows()), row);

@@ -13,9 +13,15 @@ use super::{context, text};
 use crate::{FileSourceConnector, record_decoder};
 
 async fn examine(dir: &Path, mode: Mode) -> Result<Examined> {
-    let request =
-        DiscoverRequest { name: "s".into(), config: json!({"path": text(dir)}), declared: Vec::new(), mode };
-    FileSourceConnector::default().examine(&request).await
+    let request = DiscoverRequest {
+        name: "s".into(),
+        config: json!({"path": text(dir)}),
+        declared: Vec::new(),
+        mode,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
+    FileSourceConnector::default().examine(&request, &Positions::new()).await
 }
 
 /// Rows as NDJSON in their order, and the rejected records.
@@ -73,7 +79,8 @@ async fn each_file_is_read_as_it_was_saved() {
     let dir = tempfile::tempdir().expect("a folder");
     ways().iter().for_each(|(name, bytes)| write(dir.path(), name, bytes));
     let examined = examine(dir.path(), Mode::Job).await.expect("columns");
-    let source = FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new())).await;
+    let source =
+        FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new()), None).await;
     let (rows, rejected) = all(source.expect("a source")).await.expect("rows");
     assert_eq!((rows, rejected), (wanted(IDS.into_iter()), Vec::new()));
 }
@@ -88,7 +95,7 @@ async fn files_that_come_later_tell_for_themselves() {
         let examined = examine(&dir, Mode::Job).await.expect("columns");
         ways().iter().for_each(|(name, bytes)| write(&dir, name, bytes));
         let source =
-            FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new())).await;
+            FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new()), None).await;
         let (rows, rejected) = all(source.expect("a source")).await.expect("rows");
         // Names are those of the first file.
         let rows =
@@ -129,7 +136,7 @@ async fn what_one_file_does_not_tell_the_others_do() {
         files.iter().for_each(|(name, bytes)| write(dir.path(), name, bytes));
         let examined = examine(dir.path(), Mode::Job).await.expect("columns");
         let source =
-            FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new())).await;
+            FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new()), None).await;
         let (found, rejected) = all(source.expect("a source")).await.expect("rows");
         assert_eq!((found.as_str(), rejected), (rows, Vec::new()), "{files:?}");
     }
@@ -158,7 +165,7 @@ async fn a_bad_record_can_be_read_again_without_its_file() {
     write(dir.path(), "b.csv", "price;id\n3,5;drei\n4,5;4\n");
     let context = context(examined, Mode::Job, Positions::new());
     let (config, schema) = (context.config.clone(), context.full_schema.clone());
-    let source = FileSourceConnector::default().open(context).await.expect("a source");
+    let source = FileSourceConnector::default().open(context, None).await.expect("a source");
     let (_, rejected) = all(source).await.expect("rows");
     let [(_, bytes)] = &rejected[..] else { panic!("{rejected:?}") };
     let options = DecodeOptions {
@@ -183,7 +190,8 @@ async fn told(name: &str, bytes: &[u8]) -> String {
         Err(e) => return format!("*{e}"),
     };
     let warnings: String = examined.warnings.iter().map(|warning| format!("*{warning}\n")).collect();
-    let source = FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new())).await;
+    let source =
+        FileSourceConnector::default().open(context(examined, Mode::Job, Positions::new()), None).await;
     match all(source.expect("a source")).await {
         Ok((rows, rejected)) => {
             let rejected: String = rejected.iter().map(|(why, _)| format!("*{why}\n")).collect();

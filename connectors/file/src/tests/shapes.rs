@@ -100,8 +100,13 @@ async fn what_cannot_be_known_is_asked() {
             config: json!({"path": text(dir.path())}),
             declared: Vec::new(),
             mode: Mode::Job,
+            keeps_other_fields: false,
+            queried_tables: Vec::new(),
         };
-        FileSourceConnector::default().examine(&request).await.map(|examined| examined.warnings)
+        FileSourceConnector::default()
+            .examine(&request, &Positions::new())
+            .await
+            .map(|examined| examined.warnings)
     };
     let found = warnings("id,day\n1,03/02/2024\n2,01/02/2024\n").await.expect("a schema").join("; ");
     assert!(found.contains("`03/02/2024`") && found.contains("dateOrder: dmy"), "{found}");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use conveyor_model::facts::{ConfigFact, Upserts};
+use conveyor_model::facts::Upserts;
 use conveyor_model::hash::splitmix64;
 use conveyor_model::plan::Mode;
 use serde_json::json;
@@ -16,7 +16,7 @@ fn of_one_file(upserts: Upserts) -> (Pipeline, PathBuf) {
     let mut pipeline = Pipeline::new(0);
     let export = pipeline.input.join("export.ndjson");
     pipeline.config["path"] = json!(text(&export));
-    ConfigFact::UPSERTS.set(&mut pipeline.config, &upserts);
+    pipeline.usage.upserts = Some(upserts);
     (pipeline, export)
 }
 
@@ -67,7 +67,7 @@ async fn a_job_stops_if_an_overwritten_file_could_overwrite_newer_rows_or_if_it_
             "folder" => pipeline.config["path"] = json!(text(&pipeline.input)),
             "two paths" => pipeline.config["paths"] = json!([text(&pipeline.input.join("*.ndjson"))]),
             "setting" => pipeline.config["onReplace"] = json!("error"),
-            "appends" => drop(ConfigFact::UPSERTS.take(&mut pipeline.config)),
+            "appends" => pipeline.usage.upserts = None,
             _ => {}
         }
         overwrite(&export, 0, 0);
@@ -84,7 +84,7 @@ async fn an_earlier_version_is_read_again_only_if_its_rows_are_upserted() {
             let mut pipeline = Pipeline::new(0);
             pipeline.config["onReplace"] = json!("read");
             if is_upserted {
-                ConfigFact::UPSERTS.set(&mut pipeline.config, &Upserts::FromSeveralSources);
+                pipeline.usage.upserts = Some(Upserts::FromSeveralSources);
             }
             let (export, next) = (pipeline.input.join("export.ndjson"), pipeline.input.join(".next"));
             pipeline.start(mode).await.unwrap();

@@ -17,9 +17,9 @@ async fn they_hold_back_the_watermark_at_their_first_event_time() {
         .into_iter()
         .enumerate()
         .for_each(|(file, time)| write(&path(&pipeline.input, file), time));
-    pipeline.start(Mode::Job).await.unwrap();
     let first = |rows: &RecordBatch| rows.column(0).as_primitive::<Int64Type>().iter().flatten().next();
-    pipeline.running[0].set_first_event_time(Arc::new(first));
+    pipeline.usage.first_event_time = Some(Arc::new(first));
+    pipeline.start(Mode::Job).await.unwrap();
     let mut limits = vec![pipeline.running[0].unopened_event_time_us()];
     while pipeline.read(0).await.unwrap().is_some() {
         limits.push(pipeline.running[0].unopened_event_time_us());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conveyor_model::facts::{ConfigFact, Upserts};
+use conveyor_model::facts::Upserts;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::SourceContext;
@@ -25,7 +25,7 @@ pub(super) struct Overwrites {
 
 impl Overwrites {
     pub(super) fn new(context: &SourceContext, config: &SourceConfig, locations: &[Location]) -> Self {
-        let upserts = ConfigFact::UPSERTS.get(&context.config);
+        let upserts = context.usage.upserts;
         let may_read_again = upserts == Some(Upserts::FromOneSource)
             && context.mode == Mode::Job
             && context.config.get("onReplace").is_none();

@@ -67,7 +67,6 @@ pub(crate) struct FileSource {
     batch_rows: usize,
     watch: Arc<Watch>,
     current: Option<Current>,
-    first_time: Option<FirstEventTime>,
     /// The last read found nothing to do.
     idle: bool,
     aside: Quarantine,
@@ -75,7 +74,6 @@ pub(crate) struct FileSource {
     skipped: (Vec<Work>, u64),
     /// A file that cannot be read is skipped, as in a stream.
     pub(crate) skips_unreadable: bool,
-    is_rebuild: bool,
     key_filters: Vec<(String, KeyFilter)>,
     draining: bool,
     total_bytes: u64,
@@ -104,11 +102,9 @@ impl FileSource {
             wanted,
             watch,
             current: None,
-            first_time: None,
             idle: false,
             aside: Quarantine::default(),
             skipped: (Vec::new(), 0),
-            is_rebuild: false,
             key_filters: Vec::new(),
             draining: false,
             total_bytes,
@@ -159,7 +155,7 @@ impl FileSource {
 
     /// Makes a split the current one. Returns what the read has to return first, if anything.
     async fn open_split(&mut self, work: Work, at: Option<Progress>) -> Result<Option<Read>> {
-        if std::mem::take(&mut self.idle) && self.first_time.is_some() {
+        if std::mem::take(&mut self.idle) && self.context.usage.first_event_time.is_some() {
             // An idle subtask holds back no watermark, so it reports its split before others can overtake it.
             let origin =
                 Origin::new(self.context.name.clone(), work.id.clone(), RowIds::Range { start: 0, len: 0 });
@@ -174,7 +170,7 @@ impl FileSource {
                 reader.set_key_filters(&self.key_filters);
                 let whole = match at {
                     Some(at) => at.content,
-                    None if self.is_rebuild => None,
+                    None if self.context.usage.is_rebuild => None,
                     None => fingerprint::of_columns(&work.split, &self.config).await,
                 };
                 self.current = Some(Current { work, reader, from: at, whole, begun: at.is_some() });
@@ -302,7 +298,9 @@ impl FileSource {
     async fn sample_queued(&mut self) {
         for _ in 0..if self.context.ordered { SAMPLED } else { 0 } {
             let next = self.records().next_unsampled(self.context.subtask);
-            let (Some(work), Some(first)) = (next, self.first_time.clone()) else { return };
+            let (Some(work), Some(first)) = (next, self.context.usage.first_event_time.clone()) else {
+                return;
+            };
             let first_us = first_event_time(&work, &self.config, &self.wanted, &first).await;
             let mut records = self.records();
             if first_us.is_some() && records.is_wanted(&work) {
@@ -378,10 +376,6 @@ impl Source for FileSource {
         self.current.is_some() || !self.records().queue(self.context.subtask).is_empty()
     }
 
-    fn set_first_event_time(&mut self, first: FirstEventTime) {
-        self.first_time = Some(first);
-    }
-
     fn progress(&self) -> Option<(u64, u64)> {
         (self.context.mode == Mode::Job).then_some((self.total_bytes, self.read_bytes.min(self.total_bytes)))
     }
@@ -401,10 +395,6 @@ impl Source for FileSource {
 
     fn set_batch_rows(&mut self, rows: usize) {
         self.batch_rows = rows.max(1);
-    }
-
-    fn set_rebuild(&mut self) {
-        self.is_rebuild = true;
     }
 
     fn set_key_filters(&mut self, filters: &[(String, KeyFilter)]) {

@@ -290,7 +290,8 @@ impl Committer for Transactions {
 impl CommitterAbilities for Transactions {
     /// Only with a single topic.
     fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
-        self.target.config.topic.is_some().then_some(self)
+        self.target.config.topic.as_ref()?;
+        Some(self)
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
     let (mut notes, mut warnings, mut config) =
         (guarantees(config), Vec::from_iter(config.connection.warning()), config.clone());
     let has_messages =
-        request.keeps_other_fields() && config.format == Format::Json && config.envelope.is_none();
+        request.keeps_other_fields && config.format == Format::Json && config.envelope.is_none();
     if config.format.has_schemas() || has_messages || (config.format == Format::Json && declared.is_empty()) {
         add_matched(&mut config, declared.is_empty() && !has_messages).await?;
     }

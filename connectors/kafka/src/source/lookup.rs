@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use conveyor_codecs::registry::RegistryConfig;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, Settings};
 use conveyor_connector_sdk::typed::TypedLookup;
-use conveyor_model::facts::{ConfigFact, SchemaFact};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::lookup::{KeyedTable, LiveTable, LookupRequest};
 use conveyor_model::message::{self, KEY, TOMBSTONE, is_hidden};
 use conveyor_model::plan::Mode;
@@ -73,8 +73,6 @@ fn source_settings(lookup: &Value) -> Value {
     config["tombstoneColumn"] = TOMBSTONE.into();
     config["group"] = "".into();
     config["onDataLoss"] = "continue".into();
-    // So that `schema` gives types, and selects nothing.
-    ConfigFact::KEEPS_OTHER_FIELDS.set(&mut config, &true);
     config
 }
 
@@ -89,6 +87,9 @@ async fn examine(request: &LookupRequest) -> Result<Examined> {
         config,
         declared: request.declared.clone(),
         mode: Mode::Streaming,
+        // So that `schema` gives types, and selects nothing.
+        keeps_other_fields: true,
+        queried_tables: Vec::new(),
     };
     discover::examine(&settings, &request).await
 }
@@ -188,6 +189,7 @@ impl Reader {
             batch_rows: BATCH_ROWS,
             restore: Positions::new(),
             clock: Arc::new(Elapsed(Instant::now())),
+            usage: Default::default(),
         };
         let mut reader = Self { config: SourceConfig::from_config(&config)?, context };
         reader.read(&table).await?;

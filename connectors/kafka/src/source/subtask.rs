@@ -90,7 +90,12 @@ impl Subtask {
             lag: Lag::new(config, context, places.clone()),
             places,
             ends: Ends::default(),
-            snapshot: BTreeMap::new(),
+            snapshot: partitions
+                .all
+                .keys()
+                .filter(|_| context.usage.feeds_versions)
+                .map(|split| (split.clone(), None))
+                .collect(),
             others: others
                 .map(|(split, state)| (split.clone(), SplitState { done: true, ..state.clone() }))
                 .collect(),
@@ -257,10 +262,6 @@ impl Source for Subtask {
 
     fn unconfirmed_for(&self, split: &str) -> Duration {
         self.ends.lock().get(split).and_then(|end| end.asked_at).map_or(Duration::ZERO, |at| at.elapsed())
-    }
-
-    fn set_versions(&mut self) {
-        self.snapshot = self.places.lock().keys().map(|split| (split.clone(), None)).collect();
     }
 
     fn is_in_snapshot(&self) -> bool {

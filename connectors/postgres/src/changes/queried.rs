@@ -1,7 +1,7 @@
 //! Discovers the tables of results: those that a query names, and those whose rows go to `table` steps (ADR 50).
 
 use arrow::datatypes::Schema;
-use conveyor_model::facts::{ConfigFact, SchemaFact};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::results::SourceTable;
 use conveyor_model::source::{DiscoverRequest, Examined};
 use conveyor_model::types::type_name;
@@ -131,7 +131,6 @@ impl Settings {
             warnings: super::warnings(connection, &tables, request).await?,
             ..Examined::new(request, schema.into(), Vec::new())
         };
-        ConfigFact::QUERIED_TABLES.take(&mut examined.config);
         if let Value::Object(config) = &mut examined.config {
             config.retain(|name, _| !["exclude", "separateTables"].contains(&name.as_str()));
             config.insert("tables".to_owned(), tables.iter().map(|table| table.name.sql()).collect());

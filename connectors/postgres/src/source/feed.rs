@@ -105,7 +105,7 @@ pub(crate) struct Feed {
     /// The tables that `table` steps hold; empty if they are never read again.
     pub(crate) planned: Vec<SourceTable>,
     pub(crate) migration: Migration,
-    /// See [`Source::allow_repeats`](conveyor_model::source::Source::allow_repeats).
+    /// See [`Usage::allows_repeats`](conveyor_model::source::Usage::allows_repeats).
     pub(crate) may_repeat: bool,
     pub(super) schema: SchemaRef,
     pub(super) split: Arc<str>,

@@ -8,7 +8,6 @@ use std::time::Duration;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::backlog::PolledBacklog;
-use conveyor_model::changes::Migration;
 use conveyor_model::plan::Mode;
 use conveyor_model::results::SourceTable;
 use conveyor_model::source::{Backlog, BacklogGauge, Read, Source, SourceContext};
@@ -44,27 +43,24 @@ pub(super) struct Reader {
     /// Backoff before the next task starts.
     pause: Duration,
     ended: bool,
-    applied_by: Option<Vec<String>>,
     in_snapshot: bool,
     is_between_commits: bool,
     planned: Vec<SourceTable>,
     /// The tables to read again, until a position has recorded that.
     missing: Vec<String>,
-    migration: Migration,
-    may_repeat: bool,
 }
 
 impl Reader {
     pub(super) fn new(settings: Settings, server: Arc<Server>, context: SourceContext) -> Result<Self> {
         let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
         let mut reader = Self {
-            applied_by: None,
             in_snapshot: false,
             is_between_commits: false,
-            planned: Vec::new(),
-            missing: Vec::new(),
-            migration: Migration::default(),
-            may_repeat: false,
+            planned: match context.usage.missing_tables {
+                Some(_) => SourceTable::all(&context.full_schema),
+                None => Vec::new(),
+            },
+            missing: context.usage.missing_tables.clone().unwrap_or_default(),
             server,
             schema: project(&context.full_schema, &context.projection)?,
             batch_rows: Arc::new(context.batch_rows.into()),
@@ -83,6 +79,7 @@ impl Reader {
         reader.in_snapshot = !reader.ended
             && !matches!(reader.settings, Settings::Query(_))
             && progress.is_none_or(|progress| progress.in_snapshot());
+        reader.in_snapshot |= !reader.ended && !reader.missing.is_empty();
         Ok(reader)
     }
 
@@ -104,12 +101,12 @@ impl Reader {
             context: self.context.clone(),
             backlog: self.backlog.clone(),
             rows: 0,
-            applied_by: self.applied_by.clone(),
+            applied_by: self.context.usage.applied_by.clone(),
             in_snapshot: self.in_snapshot,
             is_between_commits: self.is_between_commits,
             planned: self.planned.clone(),
-            migration: self.migration,
-            may_repeat: self.may_repeat,
+            migration: self.context.usage.migration,
+            may_repeat: self.context.usage.allows_repeats,
             warned: self.warned.clone(),
             schema: self.schema.clone(),
             split: self.settings.split().into(),
@@ -230,26 +227,9 @@ impl Source for Reader {
         self.in_snapshot.then_some(i64::MIN)
     }
 
-    fn set_applied(&mut self, keys: Vec<String>) {
-        self.applied_by = Some(keys);
-    }
-
-    fn set_migration(&mut self, needs: Migration) {
-        self.migration = needs;
-    }
-
-    fn allow_repeats(&mut self) {
-        self.may_repeat = true;
-    }
-
-    fn set_missing_tables(&mut self, names: &[String]) {
-        (self.planned, self.missing) = (SourceTable::all(&self.context.full_schema), names.to_vec());
-        self.in_snapshot |= !self.ended && !names.is_empty();
-    }
-
     fn is_in_transaction(&self) -> bool {
         !self.ended
-            && (self.is_between_commits && self.applied_by.is_some()
+            && (self.is_between_commits && self.context.usage.applied_by.is_some()
                 || self.in_snapshot && !self.planned.is_empty())
     }
 

@@ -36,6 +36,12 @@ impl ReplicaSource for PostgresSource {
         self.reads_changes(config)
     }
 
+    fn offer_all_tables(&self, config: &mut Value) {
+        if config.get("tables").is_none() {
+            config["tables"] = vec!["*.*"].into();
+        }
+    }
+
     async fn answer(
         &self,
         sources: &[(Option<String>, &SourcePlan)],

@@ -137,14 +137,12 @@ impl Case<'_> {
             batch_rows: 7,
             restore: self.saved.positions.clone(),
             clock: Arc::new(TestClock::default()),
+            usage: Default::default(),
         };
         let records =
             self.saved.records.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         let saved = SavedRecords::new(records.collect(), true);
-        self.registry.sources[self.connector]
-            .open_with_records(context, saved)
-            .await
-            .expect("the source opens")
+        self.registry.sources[self.connector].open(context, Some(saved)).await.expect("the source opens")
     }
 
     /// Returns false at the end.

@@ -160,6 +160,8 @@ pub(super) async fn discover(case: &SourceCase, mode: Mode) -> Discovered {
         config: case.config.clone(),
         declared: case.declared.clone(),
         mode,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
     };
     let found = case.connector.discover(&request).await;
     found.unwrap_or_else(|e| panic!("the source cannot be discovered: {e}"))
@@ -188,8 +190,9 @@ pub(super) async fn open(
         batch_rows: setting.batch_rows,
         restore: setting.restore.clone(),
         clock: Arc::new(TestClock::default()),
+        usage: Default::default(),
     };
-    case.connector.open(context).await.unwrap_or_else(|e| panic!("the source does not open: {e}"))
+    case.connector.open(context, None).await.unwrap_or_else(|e| panic!("the source does not open: {e}"))
 }
 
 pub(super) async fn read(source: &mut dyn Source, limit: Duration) -> Read {

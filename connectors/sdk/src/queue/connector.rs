@@ -96,7 +96,7 @@ impl<S: Subscription> TypedSource for QueueSource<S> {
             ));
         }
         notes.extend(settings.notes());
-        if let Some(outside) = format.outside_of_messages().filter(|_| request.keeps_other_fields()) {
+        if let Some(outside) = format.outside_of_messages().filter(|_| request.keeps_other_fields) {
             let schema = format.columns(queue, &with_sampled(settings, request).await?).await?;
             return Ok(Examined {
                 warnings,

@@ -42,6 +42,8 @@ fn source_request(suite: &Suite) -> DiscoverRequest {
         config: suite.settings.clone(),
         declared: Vec::new(),
         mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
     }
 }
 
@@ -63,6 +65,7 @@ pub(super) async fn read(suite: &Suite) -> Seen {
         batch_rows: 8,
         restore: Positions::default(),
         clock: suite.clock.clone(),
+        usage: Default::default(),
     };
     let mut source = suite.adapter().open_source(suite.service.clone(), context).await?;
     let reading = async {

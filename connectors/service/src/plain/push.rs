@@ -256,6 +256,7 @@ mod tests {
             batch_rows: 10,
             restore,
             clock: Arc::new(TestClock::default()),
+            usage: Default::default(),
         };
         open(&service, &context).unwrap()
     }

@@ -41,8 +41,15 @@ fn read(state: &mut State, request: &ReadRequest) -> Messages {
 
 async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
     let config = json!({"endpoint": endpoint});
-    let request = DiscoverRequest { name: "in".into(), config, declared: Vec::new(), mode: Mode::Job };
-    let examined = grpc().examine(&request).await.unwrap();
+    let request = DiscoverRequest {
+        name: "in".into(),
+        config,
+        declared: Vec::new(),
+        mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
+    let examined = grpc().examine(&request, &Positions::new()).await.unwrap();
     let schema = examined.discovered.schema;
     SourceContext {
         pipeline: PipelineId::new("default", "test"),
@@ -58,6 +65,7 @@ async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
         batch_rows: 100,
         restore,
         clock: Arc::new(TestClock::default()),
+        usage: Default::default(),
     }
 }
 

@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::connector::{ConnectorSpec, Descriptor, Registry};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, FirstEventTime, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Read, SavedRecords, Source, SourceConnector, SourceContext, SourceRows,
+    Usage,
 };
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Positions, Result};
@@ -61,12 +62,15 @@ impl SourceConnector for Sampled {
         self.connector.discover(request).await
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         if context.full_schema.fields().is_empty() {
             return Ok(Box::new(SkippedEffect(context.full_schema)));
         }
         let name = context.name.to_string();
-        let source = self.connector.open_dry_run(context).await?;
+        // A sample must not wait for the end of a transaction or read tables again.
+        let Usage { upserts, feeds_versions, first_event_time, .. } = context.usage;
+        let usage = Usage { upserts, feeds_versions, first_event_time, ..Usage::default() };
+        let source = self.connector.open_dry_run(SourceContext { usage, ..context }).await?;
         Ok(Box::new(Reader { source, name, of: self.clone(), records: 0, is_cut: false, idle_since: None }))
     }
 }
@@ -169,14 +173,6 @@ impl Source for Reader {
 
     fn is_in_snapshot(&self) -> bool {
         self.source.is_in_snapshot()
-    }
-
-    fn set_versions(&mut self) {
-        self.source.set_versions();
-    }
-
-    fn set_first_event_time(&mut self, first: FirstEventTime) {
-        self.source.set_first_event_time(first);
     }
 
     fn progress(&self) -> Option<(u64, u64)> {

@@ -44,6 +44,8 @@ pub(super) async fn read(
                     config,
                     declared: declared.clone(),
                     mode: Mode::Job,
+                    keeps_other_fields: false,
+                    queried_tables: Vec::new(),
                 };
                 let (connector, _) = registry.file_source().expect("the test was read with this connector");
                 from_files(registry.sources[connector].as_ref(), request, &test.pipeline).await
@@ -115,7 +117,7 @@ async fn from_files(
     request: DiscoverRequest,
     pipeline: &PipelineId,
 ) -> Result<Split> {
-    let found = connector.examine(&request).await?;
+    let found = connector.examine(&request, &Positions::new()).await?;
     let context = SourceContext {
         pipeline: pipeline.clone(),
         name: request.name,
@@ -130,8 +132,9 @@ async fn from_files(
         batch_rows: BATCH_ROWS,
         restore: Positions::new(),
         clock: Arc::new(SystemClock::new()),
+        usage: Default::default(),
     };
-    let mut source = connector.open(context).await?;
+    let mut source = connector.open(context, None).await?;
     let (mut batches, mut rejected, mut bytes) = (Vec::new(), Vec::new(), 0);
     loop {
         let read = match source.read().await? {

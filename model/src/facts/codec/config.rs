@@ -7,18 +7,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::markers;
-use crate::facts::Upserts;
 
-/// A fact of type `T` that the planner or the engine adds to a connector's settings.
+/// A fact of type `T` that travels among a connector's settings. No connector sees it.
 #[derive(Debug)]
 pub struct ConfigFact<T> {
     key: &'static str,
     value: PhantomData<T>,
-}
-
-impl ConfigFact<Vec<String>> {
-    /// For a discovery: the names in `FROM` that may be tables of the source.
-    pub const QUERIED_TABLES: Self = Self::new(markers::QUERIED);
 }
 
 impl ConfigFact<String> {
@@ -26,14 +20,8 @@ impl ConfigFact<String> {
     pub const CODE_HASH: Self = Self::new(markers::CODE);
 }
 
-impl ConfigFact<Upserts> {
-    /// For a source of files, which decides what is new while it is opened: its pipeline only upserts the rows.
-    pub const UPSERTS: Self = Self::new(markers::UPSERTS);
-}
-
 impl ConfigFact<bool> {
-    /// For a discovery: the source has `otherFields: keep`. Declared columns then select nothing, and there may be no column at all.
-    /// A connector that reads JSON objects answers with [`SchemaFact::HAS_MESSAGES`](crate::facts::SchemaFact::HAS_MESSAGES).
+    /// The form of [`keeps_other_fields`](crate::source::DiscoverRequest::keeps_other_fields) between a router and a sidecar.
     pub const KEEPS_OTHER_FIELDS: Self = Self::new(markers::KEEPS_OTHER_FIELDS);
 }
 

@@ -92,10 +92,7 @@ pub(super) const MISSING_ROWS: &str = "#missing ";
 
 // Keys of a connector's settings.
 
-/// Among the settings of a discovery: the names in `FROM` that may be tables of the source.
-pub const QUERIED: &str = "queriedTables";
 pub(super) const KEEPS_OTHER_FIELDS: &str = "#otherFields";
-pub(super) const UPSERTS: &str = "#upserts";
 
 // Keys of a schema's metadata.
 

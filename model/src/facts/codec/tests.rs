@@ -351,7 +351,7 @@ fn schema_facts_have_their_released_forms() {
 
 #[test]
 fn config_facts_have_their_released_forms() {
-    let mut config = json!({"queriedTables": ["orders"], "a": 1, "b": 2});
-    assert_eq!(ConfigFact::QUERIED_TABLES.take(&mut config), Some(vec!["orders".to_owned()]));
+    let mut config = json!({"#otherFields": true, "a": 1, "b": 2});
+    assert_eq!(ConfigFact::KEEPS_OTHER_FIELDS.take(&mut config), Some(true));
     assert_eq!(config.to_string(), r#"{"a":1,"b":2}"#);
 }

@@ -225,6 +225,7 @@ pub(super) async fn saved(
         batch_rows: 1,
         restore,
         clock: checks.targets.clock.clone(),
+        usage: Default::default(),
     };
     Ok((context, earlier))
 }

@@ -17,8 +17,8 @@ use conveyor_model::sink::{
     SinkConnector, SinkContext, Staging,
 };
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, EarlierInput, Pushdown, Source, SourceCheckpoint, SourceConnector,
-    SourceContext,
+    DiscoverRequest, Discovered, EarlierInput, Pushdown, SavedRecords, Source, SourceCheckpoint,
+    SourceConnector, SourceContext,
 };
 use conveyor_model::{Epoch, Error, Result};
 use serde_json::{Value, json};
@@ -120,7 +120,7 @@ impl SourceConnector for Origin {
         self.health.answer(self.missing.clone()).await
     }
 
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         panic!("a check reads no rows")
     }
 }

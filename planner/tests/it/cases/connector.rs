@@ -16,7 +16,9 @@ use conveyor_model::replica::{ReplicaSink, ReplicaSource};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::service::ServiceRef;
 use conveyor_model::sink::{Product, SinkConnector};
-use conveyor_model::source::{DiscoverRequest, Discovered, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, SavedRecords, Source, SourceConnector, SourceContext,
+};
 use conveyor_model::transform::{
     Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
@@ -104,7 +106,7 @@ impl SourceConnector for Stub {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }

@@ -83,6 +83,8 @@ async fn read_all(
         config: config.clone(),
         declared: Vec::new(),
         mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
     };
     let compressed = path.extension().is_some_and(|extension| extension == "gz" || extension == "zst");
     let (schema, mut depth) = match connector.discover(&request).await {
@@ -112,8 +114,9 @@ async fn read_all(
         batch_rows: if pieces { 7 } else { 8192 },
         restore: Positions::default(),
         clock: Arc::new(Still),
+        usage: Default::default(),
     };
-    let mut source = connector.open(context).await.map_err(|e| (depth, e))?;
+    let mut source = connector.open(context, None).await.map_err(|e| (depth, e))?;
     for _ in 0..MOST_READS {
         match source.read().await {
             Ok(Read::Rows(read)) if read.batch.num_rows() + read.rejected.len() > 0 => depth = Depth::Rows,

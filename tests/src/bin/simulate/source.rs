@@ -11,7 +11,8 @@ use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::dead_letter::{Rejected, RowError};
 use conveyor_model::origin::{Origin, RowIds};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Pushdown, Read, SavedRecords, Source, SourceConnector, SourceContext,
+    SourceRows,
 };
 use conveyor_model::{Batch, Error, Position, Positions, Result, RowRef, SplitState, simulation};
 use serde::{Deserialize, Serialize};
@@ -114,7 +115,7 @@ impl SourceConnector for Rows {
         Ok(Discovered { schema, projection: false, predicate: Pushdown::No, notes })
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let input: Input = serde_json::from_value(context.config.clone()).map_err(|e| {
             Error::bad_input("simulation", "these are no settings of the simulation's source").because(e)
         })?;

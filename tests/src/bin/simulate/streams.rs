@@ -12,7 +12,8 @@ use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::plan::{EventTime, Late, Mode, NodeInput, NodeOutput, Partition, Plan};
 use conveyor_model::simulation::{below, happens};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Pushdown, Read, SavedRecords, Source, SourceConnector, SourceContext,
+    SourceRows,
 };
 use conveyor_model::step::{Dedupe, Op};
 use conveyor_model::{Epoch, Position, Positions, Result, SplitState, Watermark};
@@ -235,7 +236,7 @@ impl SourceConnector for Bursts {
         Ok(Discovered { schema: schema(), projection: false, predicate: Pushdown::No, notes: Vec::new() })
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let first = context.config.as_i64().unwrap_or(0);
         let mine = |s: &i64| s.rem_euclid(i64::from(context.parallelism)) == i64::from(context.subtask);
         let splits = (first..first + SPLITS).filter(mine).map(|split| {

@@ -18,7 +18,14 @@ use crate::rig::{Form, MANIFEST, Rig};
 /// Logs in, and returns the error if that fails.
 fn failure(mut config: Value) -> Option<String> {
     config["query"] = "SELECT 1".into();
-    let request = DiscoverRequest { name: "in".into(), config, declared: Vec::new(), mode: Mode::Job };
+    let request = DiscoverRequest {
+        name: "in".into(),
+        config,
+        declared: Vec::new(),
+        mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
     runtime().block_on(PostgresSource.discover(&request)).err().map(|error| error.to_string())
 }
 

@@ -46,6 +46,7 @@ impl Reading {
             batch_rows: 1000,
             restore: Default::default(),
             clock: Arc::new(TestClock::default()),
+            usage: Default::default(),
         };
         let mut reading =
             Self { context, rejected: Vec::new(), waits: Waits::default(), source: None, runtime: runtime() };
@@ -60,6 +61,8 @@ impl Reading {
             config: self.context.config.clone(),
             declared: Vec::new(),
             mode: Mode::Job,
+            keeps_other_fields: false,
+            queried_tables: Vec::new(),
         };
         self.context.full_schema =
             self.runtime.block_on(PostgresSource.discover(&request)).expect("columns").schema;
@@ -70,7 +73,7 @@ impl Reading {
     pub(super) fn read(&mut self) -> Result<Option<Vec<String>>> {
         let source = self.source.get_or_insert_with(|| {
             let mut source =
-                self.runtime.block_on(PostgresSource.open(self.context.clone())).expect("a source");
+                self.runtime.block_on(PostgresSource.open(self.context.clone(), None)).expect("a source");
             source.set_waiting(self.waits.place());
             source
         });

@@ -14,7 +14,9 @@ use conveyor_connectors::format::columnar::Columns;
 use conveyor_connectors::format::read::ReadRequest;
 use conveyor_model::connector::{ConnectorSpec, Descriptor};
 use conveyor_model::origin::RowIds;
-use conveyor_model::source::{DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, Read, SavedRecords, Source, SourceConnector, SourceContext,
+};
 use conveyor_model::{Error, Position, Positions, Result, SplitState, credit};
 use tokio::sync::mpsc;
 
@@ -78,9 +80,9 @@ impl SourceConnector for Streamed {
         self.files.discover(request).await
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         if *context.name != self.name {
-            return self.files.open(context).await;
+            return self.files.open(context, None).await;
         }
         let SourceContext { name, full_schema, projection, predicate, batch_rows, .. } = context;
         let places =

@@ -56,6 +56,7 @@ async fn read_files(home: &Path, answer: Option<&str>) -> Result<Vec<usize>> {
         batch_rows: 1,
         restore: Positions::new(),
         clock: Arc::new(TestClock::default()),
+        usage: Default::default(),
     };
     let listing = Scanner::new(&context, &config, &EnvSecrets, Arc::default())?.look(false).await.0.come;
     let mut named: Positions = serde_json::from_str(POSITIONS).unwrap();

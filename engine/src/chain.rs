@@ -317,7 +317,7 @@ impl Chain {
         first.operator.status().inspect(|status| first.meter.set_status(*status))
     }
 
-    /// Snapshots the stateful steps, by step id. `in_parts` allows incremental snapshots where supported.
+    /// Snapshots the stateful steps, by step id, incrementally where a step supports that.
     pub(crate) fn snapshot(&mut self) -> Vec<(String, State)> {
         let state = |link: &mut Link| {
             let _busy = link.meter.busy();

@@ -22,6 +22,8 @@ struct Database {
     table: Arc<Mutex<(Vec<i64>, Option<Epoch>)>>,
     /// The next commit fails.
     breaks: Arc<Mutex<bool>>,
+    /// It promises rollbacks, which its committer cannot do.
+    promises_rollback: bool,
 }
 
 /// A subtask that writes, or the committer.
@@ -51,6 +53,10 @@ impl SinkConnector for Database {
 
     fn check(&self, _: &serde_json::Value, _: &arrow::datatypes::SchemaRef, _: Mode) -> Result<()> {
         Ok(())
+    }
+
+    fn can_roll_back(&self, _: &serde_json::Value) -> bool {
+        self.promises_rollback
     }
 
     async fn open(&self, _: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
@@ -133,4 +139,23 @@ async fn rows_wait_outside_the_target_until_their_commit() {
     let mut expected: Vec<i64> = world.expected(|_| true).into_iter().map(|(_, id)| id).collect();
     expected.sort_unstable();
     assert_eq!(rows, expected, "every row once");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_does_not_start_without_the_rollbacks_that_it_promises() {
+    let world = World::new(1, 10, 10);
+    let database = Database { promises_rollback: true, ..Database::default() };
+    let mut plan = plan(Mode::Job);
+    let (source, sink) = (plan.source("src", 1, None), plan.sink("out", 1));
+    plan.edge(source, sink, Partition::RoundRobin);
+    let NodeOutput::Sink(out) = &mut plan.0.nodes[1].output else { unreachable!("it is a sink") };
+    out.connector = "database".into();
+    let plan = Arc::new(plan.0);
+    let mut components = world.components();
+    components.registry.sinks.insert("database", Arc::new(database.clone()));
+    let (log, metrics) = (world.log.clone(), Arc::new(Metrics::new(&plan)));
+    let run = crate::run(plan, 1, log, components, world.config.clone(), metrics, Shutdown::default());
+    let error = run.await.expect_err("a rollback would leave its rows");
+    assert!(error.to_string().contains("lacks the ability `Revertible`"), "{error}");
+    assert!(database.table.lock().0.is_empty());
 }

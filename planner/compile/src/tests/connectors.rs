@@ -136,6 +136,8 @@ pub(super) struct Target {
     pub(super) is_folder: bool,
     pub(super) ledger: Option<Epoch>,
     pub(super) has_partial_commit: bool,
+    /// It counts the rows that a reset would delete, but cannot delete them.
+    pub(super) lacks_reset: bool,
     pub(super) owner: Option<String>,
     pub(super) rows: u64,
     /// Those of `rows` that are from before the last reset.
@@ -258,7 +260,7 @@ impl CommitterAbilities for Target {
     }
 
     fn as_resettable(&mut self) -> Option<&mut dyn Resettable> {
-        Some(self)
+        if self.lacks_reset { None } else { Some(self) }
     }
 
     fn as_rebuildable(&mut self) -> Option<&mut dyn Rebuildable> {

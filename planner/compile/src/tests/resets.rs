@@ -123,6 +123,19 @@ async fn a_table_is_cleared_only_if_all_its_rows_can_be_written_again() {
     check(admit, &[table, reset_replaces, reset], &rows).await;
 }
 
+fn lacks_reset(case: &mut Case) {
+    case.target.lacks_reset = true;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_fails_if_the_committer_cannot_remove_the_rows_that_it_has_counted() {
+    let rows = [
+        row(&[], Refused(conveyor_model::codes::SINK_NOT_OPENED, "lacks the ability `Resettable`")),
+        row(&[empty], STARTS),
+    ];
+    check(admit, &[table, reset_replaces, reset, lacks_reset], &rows).await;
+}
+
 fn partial_commit(case: &mut Case) {
     case.target.has_partial_commit = true;
 }

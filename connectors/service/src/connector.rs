@@ -212,7 +212,7 @@ impl SourceConnector for Connector {
                 "the records that the service pushes would be lost",
             ));
         }
-        SourceConnector::open(self, context).await
+        SourceConnector::open(self, context, None).await
     }
 
     async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {

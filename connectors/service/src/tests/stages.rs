@@ -70,7 +70,7 @@ async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
 }
 
 async fn open_source(endpoint: &str, restore: Positions) -> Box<dyn Source> {
-    SourceConnector::open(&*grpc(), source_context(endpoint, restore).await).await.unwrap()
+    SourceConnector::open(&*grpc(), source_context(endpoint, restore).await, None).await.unwrap()
 }
 
 async fn read_all(source: &mut dyn Source) -> Vec<String> {
@@ -142,7 +142,10 @@ async fn a_job_ends_if_its_source_keeps_raising() {
         Fake { read: |_, _| vec![Err(Status::unknown("KeyError"))], ..Fake::new("source", &rows(0, 0)) };
     let mut context = source_context(&fake.serve().await, Positions::new()).await;
     context.config["timeout"] = 500.into();
-    assert_eq!(failure(SourceConnector::open(&*grpc(), context).await.unwrap()).await, "service-failed");
+    assert_eq!(
+        failure(SourceConnector::open(&*grpc(), context, None).await.unwrap()).await,
+        "service-failed"
+    );
 }
 
 /// The code of the error that a source gives before any row.
@@ -303,7 +306,8 @@ async fn a_sinks_exception_costs_only_the_row_that_causes_it() {
     let mut moved = context.config.clone();
     moved["endpoint"] = Value::from("elsewhere:1");
     assert_eq!(grpc().target(&moved), grpc().target(&context.config));
-    let mut sink = grpc().open(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+    let mut sink =
+        SinkConnector::open(&*grpc(), context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
     let origin = Origin::new("in".into(), "split".into(), RowIds::Range { start: 0, len: 8 });
     let refused = sink.write(Batch::new(rows(-8, 8), origin)).await.unwrap();
     let refused: Vec<_> = refused.iter().map(|(row, error)| (*row, &*error.code)).collect();

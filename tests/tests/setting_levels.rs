@@ -124,8 +124,8 @@ impl SinkConnector for WithFormatSince {
         descriptor
     }
 
-    fn delivery(&self) -> Delivery {
-        self.1.delivery()
+    fn delivery(&self, config: &Value) -> Delivery {
+        self.1.delivery(config)
     }
 
     fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {

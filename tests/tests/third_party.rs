@@ -15,7 +15,8 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Pushdown, Read, SavedRecords, Source, SourceConnector, SourceContext,
+    SourceRows,
 };
 use conveyor_model::{
     Batch, Epoch, Error, Incarnation, Kind, Origin, Position, Positions, Result, SplitState,
@@ -52,7 +53,7 @@ impl SourceConnector for Numbers {
         Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes: Vec::new() })
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let mut next = BTreeMap::new();
         for (number, split) in (0..).zip(["even", "odd"]) {
             if number % i64::from(context.parallelism) == i64::from(context.subtask) {
@@ -149,7 +150,7 @@ impl SinkConnector for Memory {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -157,12 +158,12 @@ impl SinkConnector for Memory {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let prefix = format!("{}-{}", context.incarnation.0, context.subtask);
         Ok(Box::new(MemorySink { table: self.table.clone(), prefix, rows: Vec::new(), bytes: 0 }))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         let mut table = self.table.lock().expect("no holder panics");
         table.incarnation = table.incarnation.max(context.incarnation);
         let (table, incarnation) = (self.table.clone(), context.incarnation);
@@ -241,7 +242,7 @@ impl SinkConnector for Database {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
@@ -249,15 +250,11 @@ impl SinkConnector for Database {
         Ok(())
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(self.connect(&context, staging)))
     }
 
-    async fn committer_staged(
-        &self,
-        context: SinkContext,
-        staging: Arc<dyn Staging>,
-    ) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         let mut table = self.0.lock().expect("no holder panics");
         table.incarnation = table.incarnation.max(context.incarnation);
         drop(table);

@@ -8,14 +8,13 @@ use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, Ty
 use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::message::MessageSink;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::rebuild::{Rebuild, Support};
+use conveyor_model::rebuild::Support;
 use conveyor_model::runs::WriteMode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::settings::ConnectorSettings as _;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
 use conveyor_objects::EnvSecrets;
-use serde_json::Value;
 
 use super::{edit, probe};
 use crate::base::config::{Format, by_output_name};
@@ -101,7 +100,7 @@ impl TypedSink for FileSinkConnector {
         _: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
         let name = context.name.clone();
-        let rebuild = Rebuild::of(&context.config);
+        let rebuild = context.rebuild.clone();
         let committer = FileCommitter::open(config, context, &*self.secrets).map_err(|e| e.at(name))?;
         Ok(match rebuild {
             Some(rebuild) => Box::new(Replacer::new(committer, rebuild)),
@@ -200,9 +199,5 @@ impl TypedSink for FileSinkConnector {
             probe::writable(&plan.folder, &plan.config.store, &*self.secrets).await
         };
         tried.await.map_err(|e| e.at(&request.name))
-    }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        crate::first_release::misread_by_sink(config)
     }
 }

@@ -6,7 +6,6 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
-use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Descriptor, Probe};
 use conveyor_model::facts::SchemaFact;
 use conveyor_model::hash::fnv1a;
@@ -16,11 +15,12 @@ use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::{Role, Table};
 use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Rereader, Source, SourceConnector, SourceContext,
+    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceConnector, SourceContext,
 };
 use conveyor_model::transform::{
     CallError, Described, InputSample, Transform, TransformConnector, TransformContext, TransformRequest,
 };
+use conveyor_model::{Positions, Result};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
@@ -161,10 +161,10 @@ impl SourceConnector for Connector {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
+        Ok(self.examine(request, &Positions::new()).await?.discovered)
     }
 
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+    async fn examine(&self, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         if !(self.parse)(&request.config)?.key.is_empty() {
             return Err(invalid("a source sends no rows, so it cannot use `balance: key`")
                 .help("remove `balance` and `key`"));
@@ -212,10 +212,10 @@ impl SourceConnector for Connector {
                 "the records that the service pushes would be lost",
             ));
         }
-        SourceConnector::open(self, context).await
+        SourceConnector::open(self, context, None).await
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let (service, protocol) = self.reach(&context.config).await?;
         protocol.adapter().open_source(service, context).await
     }
@@ -240,15 +240,11 @@ impl SinkConnector for Connector {
         Ok(planned(protocol.adapter().describe_sink(&service, request).await?, protocol))
     }
 
-    fn delivery(&self) -> Delivery {
-        Delivery::ExactlyOnce
-    }
-
-    fn delivery_with(&self, config: &Value) -> Delivery {
+    fn delivery(&self, config: &Value) -> Delivery {
         if config["ledger"] == true { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
     }
 
-    fn writes_at_commit(&self, delivery: Delivery) -> bool {
+    fn writes_at_commit(&self, _: &Value, delivery: Delivery) -> bool {
         delivery == Delivery::ExactlyOnce
     }
 
@@ -282,17 +278,13 @@ impl SinkConnector for Connector {
         Ok(Probe::of([if planned["ledger"] == true { "keeps a ledger" } else { "keeps no ledger" }]))
     }
 
-    async fn open_staged(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let (service, protocol) = self.reach(&context.config).await?;
         let open = |part| protocol.adapter().open_sink(part, context.clone(), staging.clone());
         Ok(by_key::sink(&service, try_join_all(by_key::parts(&service).into_iter().map(open)).await?))
     }
 
-    async fn committer_staged(
-        &self,
-        context: SinkContext,
-        staging: Arc<dyn Staging>,
-    ) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         let (service, protocol) = self.reach(&context.config).await?;
         protocol.adapter().committer(service, context, staging).await
     }

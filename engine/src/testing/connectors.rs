@@ -10,9 +10,9 @@ use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::dead_letter::{Rejected, RowError};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext, SourceRows,
+    DiscoverRequest, Discovered, Read, SavedRecords, Source, SourceConnector, SourceContext, SourceRows,
 };
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Error, Position, Positions, Result, RowRef, SplitState};
@@ -59,7 +59,7 @@ impl SourceConnector for NumberConnector {
         Err(Error::runtime("test", "tests make their plans by hand"))
     }
 
-    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, context: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         let mine = |s: &u64| s % u64::from(context.parallelism) == u64::from(context.subtask);
         let splits = (0..self.numbers.splits).filter(mine).map(|s| {
             let name = format!("split-{s:02}");
@@ -216,11 +216,11 @@ impl SinkConnector for TargetConnector {
         &SPEC
     }
 
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         Delivery::ExactlyOnce
     }
 
-    fn writes_at_commit(&self, _delivery: Delivery) -> bool {
+    fn writes_at_commit(&self, _: &serde_json::Value, _delivery: Delivery) -> bool {
         self.0.lock().values().any(|target| !target.row_takes_at_commit.is_zero())
     }
 
@@ -236,7 +236,7 @@ impl SinkConnector for TargetConnector {
         Ok(())
     }
 
-    async fn open(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(TargetSink {
             context,
             targets: self.0.clone(),
@@ -246,7 +246,7 @@ impl SinkConnector for TargetConnector {
         }))
     }
 
-    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(TargetSink {
             context,
             targets: self.0.clone(),

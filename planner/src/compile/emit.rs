@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
-use conveyor_model::facts::{ConfigFact, EdgeName, EdgeRole, PlanFacts, SchemaFact};
+use conveyor_model::facts::{EdgeName, EdgeRole, PlanFacts, SchemaFact};
 use conveyor_model::plan::{
     Edge, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
@@ -225,10 +225,7 @@ impl Emitter<'_> {
         let schema = picked(&full, &projection);
         let (connector, config) =
             def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
-        let mut config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
-        if def.keeps_other_fields.is_some() {
-            ConfigFact::KEEPS_OTHER_FIELDS.take(&mut config);
-        }
+        let config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
         let plan = SourcePlan {
             omitted: self.omitted[source].clone(),
             name: self.flow[v].id.clone(),
@@ -379,7 +376,7 @@ impl Emitter<'_> {
             let key = super::table_keys::primary_key(self.catalog).unwrap_or_default();
             config = (registered.descriptor().abilities.with_primary_key)(&config, &key).unwrap_or(config);
         }
-        let best = registered.map(|registered| registered.delivery_with(&config));
+        let best = registered.map(|registered| registered.delivery(&config));
         SinkPlan {
             name: sink.def.name.value.clone(),
             delivery: best.map_or(self.graph.delivery, |b| b.min(self.graph.delivery)),

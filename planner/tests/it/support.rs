@@ -10,9 +10,9 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode, NodeInput, Partition, Plan, Port};
 use conveyor_model::rebuild::Support;
-use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext};
+use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext, Survival,
+    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext, Survival,
 };
 use conveyor_model::step::Op;
 use conveyor_model::windows::Join;
@@ -72,7 +72,7 @@ impl SourceConnector for NoWord {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }
@@ -94,7 +94,7 @@ impl SourceConnector for Fake {
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         not_here()
     }
 }
@@ -108,7 +108,7 @@ impl SinkConnector for Fake {
     fn spec(&self) -> &'static ConnectorSpec {
         self.0
     }
-    fn delivery(&self) -> Delivery {
+    fn delivery(&self, _: &serde_json::Value) -> Delivery {
         self.1
     }
     fn check(&self, config: &serde_json::Value, schema: &SchemaRef, _: Mode) -> Result<()> {
@@ -147,10 +147,10 @@ impl SinkConnector for Fake {
             .filter(|path| path.contains('.'))
             .map(|path| serde_json::json!([path, columns]))
     }
-    async fn open(&self, _: SinkContext) -> Result<Box<dyn Sink>> {
+    async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         not_here()
     }
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         not_here()
     }
 }

@@ -13,14 +13,14 @@ use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::service::ServiceRef;
-use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext, SinkRequest};
+use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext, SinkRequest, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Source, SourceConnector, SourceContext, Survival,
+    DiscoverRequest, Discovered, Examined, SavedRecords, Source, SourceConnector, SourceContext, Survival,
 };
 use conveyor_model::transform::{
     Described, Transform, TransformConnector, TransformContext, TransformRequest,
 };
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error, Positions, Result};
 use conveyor_proto::inquiry::{Request, SourceAnswer};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -110,17 +110,17 @@ impl SourceConnector for Proxy<dyn SourceConnector> {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request).await?.discovered)
+        Ok(self.examine(request, &Positions::new()).await?.discovered)
     }
 
-    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+    async fn examine(&self, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let service = self.inner.service(&request.config);
         let SourceAnswer(examined) =
             ask(&self.leader, self.inner.spec(), service, Request::Source(request.clone())).await?;
         Ok(examined)
     }
 
-    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open(&self, _: SourceContext, _: Option<SavedRecords>) -> Result<Box<dyn Source>> {
         Err(not_on_a_router())
     }
 }
@@ -176,9 +176,8 @@ impl SinkConnector for Proxy<dyn SinkConnector> {
         fn spec() -> &'static ConnectorSpec;
         fn descriptor() -> Descriptor;
         fn service(config: &Value) -> Option<ServiceRef>;
-        fn delivery() -> Delivery;
-        fn delivery_with(config: &Value) -> Delivery;
-        fn writes_at_commit(delivery: Delivery) -> bool;
+        fn delivery(config: &Value) -> Delivery;
+        fn writes_at_commit(config: &Value, delivery: Delivery) -> bool;
         fn check(config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
         fn routing_setting() -> Option<&'static str>;
         fn likely_mistakes(config: &Value, schema: &SchemaRef) -> Vec<String>;
@@ -202,7 +201,7 @@ impl SinkConnector for Proxy<dyn SinkConnector> {
         ask(&self.leader, self.inner.spec(), service, Request::Sink(request.clone())).await
     }
 
-    async fn committer(&self, _: SinkContext) -> Result<Box<dyn Committer>> {
+    async fn committer(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         Ok(Box::new(UnreadLedger))
     }
 }

@@ -11,9 +11,10 @@ use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
-use conveyor_model::sink::{Committer, SinkContext, Staging};
+use conveyor_model::results::ResultEpoch;
+use conveyor_model::sink::{Committer, CommitterAbilities, ResultTarget, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Result, level};
+use conveyor_model::{Epoch, Result};
 
 use super::ledger::{Ledger, LedgerRecord, Partial};
 use super::session::{Log, Session};
@@ -41,8 +42,6 @@ pub(super) struct Transactions {
     staging: Arc<dyn Staging>,
     retry: Retry,
     holder: Option<Holder>,
-    /// The newest format that the ledger may use.
-    level: u32,
     /// Whether the topics were created. One that an operator deletes later is not silently recreated.
     ensured: bool,
     /// A producer and the ledger's state, which no other producer can change without fencing this one.
@@ -58,17 +57,7 @@ impl Transactions {
         staging: Arc<dyn Staging>,
     ) -> Self {
         let retry = target.config.connection.retry();
-        Self {
-            target,
-            ledger,
-            context,
-            staging,
-            retry,
-            holder: None,
-            level: level::FIRST,
-            ensured: false,
-            session: None,
-        }
+        Self { target, ledger, context, staging, retry, holder: None, ensured: false, session: None }
     }
 
     async fn apply(&mut self, change: Change<'_>) -> Result<()> {
@@ -198,7 +187,7 @@ impl Transactions {
         let timeout_ms = self.target.config.connection.properties.transaction_ms as usize;
         let share = Duration::from_millis(timeout_ms as u64) / TIMEOUT_SHARE;
         while next.batches < part.len() {
-            if self.level >= level::THIRD && session.age_at_next_write() >= share {
+            if session.age_at_next_write() >= share {
                 self.commit_with(session, meanwhile.clone(), Some(next)).await?;
             }
             let step = first_step(&part[next.batches..], timeout_ms * STEP_BYTES_PER_MS);
@@ -270,11 +259,6 @@ impl Committer for Transactions {
             .collect()
     }
 
-    async fn is_empty(&mut self) -> Result<Option<bool>> {
-        let Some(name) = &self.target.config.topic else { return Ok(None) };
-        self.target.is_empty(name).await.map(Some)
-    }
-
     async fn owner(&mut self) -> Result<Option<String>> {
         let state = self.read().await?;
         let is_free = state.entry.life.is_empty() || is_gone(&state, &self.topic_id().await?);
@@ -289,16 +273,38 @@ impl Committer for Transactions {
         Ok(())
     }
 
-    fn set_level(&mut self, newest: u32) {
-        self.level = newest;
-    }
-
     fn set_waiting(&mut self, waiting: Waiting) {
         self.target.client.set_waiting(&waiting);
         self.retry.set_waiting(waiting);
     }
 
+    fn abilities(&mut self) -> Option<&mut dyn CommitterAbilities> {
+        Some(self)
+    }
+
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _last: bool) -> Result<()> {
         self.apply(Change::Commit(epoch, staged)).await
     }
+}
+
+impl CommitterAbilities for Transactions {
+    /// Only with a single topic.
+    fn as_result_target(&mut self) -> Option<&mut dyn ResultTarget> {
+        self.target.config.topic.as_ref()?;
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl ResultTarget for Transactions {
+    async fn is_empty(&mut self) -> Result<bool> {
+        let Some(name) = &self.target.config.topic else { return Ok(false) };
+        self.target.is_empty(name).await
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn set_result(&mut self, _: ResultEpoch) {}
 }

@@ -13,12 +13,12 @@ use async_trait::async_trait;
 use conveyor_codecs::registry::RegistryConfig;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, Settings};
 use conveyor_connector_sdk::typed::TypedLookup;
-use conveyor_model::facts::{ConfigFact, SchemaFact};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::lookup::{KeyedTable, LiveTable, LookupRequest};
 use conveyor_model::message::{self, KEY, TOMBSTONE, is_hidden};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{DiscoverRequest, Examined, Read, Source as _, SourceContext};
-use conveyor_model::{Clock, PipelineId, Positions, Result, level};
+use conveyor_model::{Clock, PipelineId, Positions, Result};
 use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -73,8 +73,6 @@ fn source_settings(lookup: &Value) -> Value {
     config["tombstoneColumn"] = TOMBSTONE.into();
     config["group"] = "".into();
     config["onDataLoss"] = "continue".into();
-    // So that `schema` gives types, and selects nothing.
-    ConfigFact::KEEPS_OTHER_FIELDS.set(&mut config, &true);
     config
 }
 
@@ -89,6 +87,9 @@ async fn examine(request: &LookupRequest) -> Result<Examined> {
         config,
         declared: request.declared.clone(),
         mode: Mode::Streaming,
+        // So that `schema` gives types, and selects nothing.
+        keeps_other_fields: true,
+        queried_tables: Vec::new(),
     };
     discover::examine(&settings, &request).await
 }
@@ -188,6 +189,7 @@ impl Reader {
             batch_rows: BATCH_ROWS,
             restore: Positions::new(),
             clock: Arc::new(Elapsed(Instant::now())),
+            usage: Default::default(),
         };
         let mut reader = Self { config: SourceConfig::from_config(&config)?, context };
         reader.read(&table).await?;
@@ -198,7 +200,6 @@ impl Reader {
     /// Applies records until the source ends or fails.
     async fn read(&mut self, table: &RwLock<Table>) -> Result<()> {
         let mut source = Subtask::open(&self.config, &self.context).await?;
-        source.set_level(level::NEWEST);
         let ended = loop {
             match source.read().await {
                 Ok(Read::Rows(rows)) => table.write().apply(&rows)?,

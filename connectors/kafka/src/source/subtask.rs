@@ -8,7 +8,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::source::{BacklogGauge, Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Positions, Result, SplitState, level};
+use conveyor_model::{Epoch, Error, Positions, Result, SplitState};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -35,8 +35,6 @@ type Fetch = Result<Vec<Chunk>>;
 pub(super) struct Subtask {
     name: Arc<str>,
     job: bool,
-    /// The newest format that positions may use.
-    level: u32,
     batch_rows: usize,
     rows: Rows,
     places: Places,
@@ -67,7 +65,7 @@ impl Subtask {
         let (rows, client) = (Rows::new(config, context)?, Client::new(&config.connection));
         let partitions = retry_over_failover(&client, || Partitions::open(&client, config, context)).await?;
         warn_of_takeover(&client, config, context).await;
-        let unread = PartitionOffset::default().state(level::FIRST);
+        let unread = PartitionOffset::default().state();
         let patterns = config.patterns.iter().map(|pattern| (pattern, &unread));
         let others = context.restore.iter().chain(patterns).filter(|(split, _)| {
             reader(split, context.parallelism) == context.subtask
@@ -87,13 +85,17 @@ impl Subtask {
         Ok(Self {
             name: context.name.clone(),
             job: partitions.job,
-            level: level::FIRST,
             batch_rows: context.batch_rows.max(1),
             rows,
             lag: Lag::new(config, context, places.clone()),
             places,
             ends: Ends::default(),
-            snapshot: BTreeMap::new(),
+            snapshot: partitions
+                .all
+                .keys()
+                .filter(|_| context.usage.feeds_versions)
+                .map(|split| (split.clone(), None))
+                .collect(),
             others: others
                 .map(|(split, state)| (split.clone(), SplitState { done: true, ..state.clone() }))
                 .collect(),
@@ -225,7 +227,7 @@ impl Source for Subtask {
         self.places
             .lock()
             .iter()
-            .map(|(split, place)| (split.to_string(), place.state(self.level)))
+            .map(|(split, place)| (split.to_string(), place.state()))
             .chain(self.others.clone())
             .collect()
     }
@@ -262,10 +264,6 @@ impl Source for Subtask {
         self.ends.lock().get(split).and_then(|end| end.asked_at).map_or(Duration::ZERO, |at| at.elapsed())
     }
 
-    fn set_versions(&mut self) {
-        self.snapshot = self.places.lock().keys().map(|split| (split.clone(), None)).collect();
-    }
-
     fn is_in_snapshot(&self) -> bool {
         !self.snapshot.is_empty()
     }
@@ -276,10 +274,6 @@ impl Source for Subtask {
 
     fn has_input(&self) -> bool {
         self.job
-    }
-
-    fn set_level(&mut self, newest: u32) {
-        self.level = newest;
     }
 
     fn set_waiting(&mut self, waiting: Waiting) {

@@ -41,8 +41,15 @@ fn read(state: &mut State, request: &ReadRequest) -> Messages {
 
 async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
     let config = json!({"endpoint": endpoint});
-    let request = DiscoverRequest { name: "in".into(), config, declared: Vec::new(), mode: Mode::Job };
-    let examined = grpc().examine(&request).await.unwrap();
+    let request = DiscoverRequest {
+        name: "in".into(),
+        config,
+        declared: Vec::new(),
+        mode: Mode::Job,
+        keeps_other_fields: false,
+        queried_tables: Vec::new(),
+    };
+    let examined = grpc().examine(&request, &Positions::new()).await.unwrap();
     let schema = examined.discovered.schema;
     SourceContext {
         pipeline: PipelineId::new("default", "test"),
@@ -58,11 +65,12 @@ async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
         batch_rows: 100,
         restore,
         clock: Arc::new(TestClock::default()),
+        usage: Default::default(),
     }
 }
 
 async fn open_source(endpoint: &str, restore: Positions) -> Box<dyn Source> {
-    SourceConnector::open(&*grpc(), source_context(endpoint, restore).await).await.unwrap()
+    SourceConnector::open(&*grpc(), source_context(endpoint, restore).await, None).await.unwrap()
 }
 
 async fn read_all(source: &mut dyn Source) -> Vec<String> {
@@ -134,7 +142,10 @@ async fn a_job_ends_if_its_source_keeps_raising() {
         Fake { read: |_, _| vec![Err(Status::unknown("KeyError"))], ..Fake::new("source", &rows(0, 0)) };
     let mut context = source_context(&fake.serve().await, Positions::new()).await;
     context.config["timeout"] = 500.into();
-    assert_eq!(failure(SourceConnector::open(&*grpc(), context).await.unwrap()).await, "service-failed");
+    assert_eq!(
+        failure(SourceConnector::open(&*grpc(), context, None).await.unwrap()).await,
+        "service-failed"
+    );
 }
 
 /// The code of the error that a source gives before any row.
@@ -242,7 +253,7 @@ async fn planned_sink(ledger: bool) -> (Fake, SinkContext) {
     let context = SinkContext {
         pipeline: request.pipeline,
         name: request.name,
-        delivery: grpc().delivery_with(&config),
+        delivery: grpc().delivery(&config),
         config,
         schema: request.schema,
         incarnation: Incarnation(1),
@@ -251,6 +262,8 @@ async fn planned_sink(ledger: bool) -> (Fake, SinkContext) {
         parallelism: 1,
         forgotten: None,
         clock: Arc::new(TestClock::default()),
+        rebuild: None,
+        earlier_output: Default::default(),
     };
     (fake, context)
 }
@@ -280,7 +293,7 @@ async fn a_sink_that_breaks_the_promise_of_its_ledger_is_noticed() {
     replaced.config["endpoint"] = unledgered.config["endpoint"].clone();
     for (context, why) in [(context, "its ledger does not say so"), (replaced, "keeps no ledger")] {
         let mut committer =
-            grpc().committer_staged(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+            grpc().committer(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
         let error = committer.commit(Epoch(1), &[], false).await.unwrap_err();
         assert!(error.code() == "service-ledger" && error.message().contains(why), "{error}");
     }
@@ -293,7 +306,8 @@ async fn a_sinks_exception_costs_only_the_row_that_causes_it() {
     let mut moved = context.config.clone();
     moved["endpoint"] = Value::from("elsewhere:1");
     assert_eq!(grpc().target(&moved), grpc().target(&context.config));
-    let mut sink = grpc().open_staged(context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
+    let mut sink =
+        SinkConnector::open(&*grpc(), context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
     let origin = Origin::new("in".into(), "split".into(), RowIds::Range { start: 0, len: 8 });
     let refused = sink.write(Batch::new(rows(-8, 8), origin)).await.unwrap();
     let refused: Vec<_> = refused.iter().map(|(row, error)| (*row, &*error.code)).collect();

@@ -11,11 +11,7 @@ pub(super) const RECORDS_POSITION: &str = "requires-a-newer-version-of-conveyor#
 
 // Keys of a connector's settings.
 
-pub(super) const QUERIED: &str = "queriedTables";
 pub(super) const KEEPS_OTHER_FIELDS: &str = "#otherFields";
-pub(super) const UPSERTS: &str = "#upserts";
-pub(super) const SINK_REBUILD: &str = "#rebuild";
-pub(super) const SINK_RESET_REPLACES: &str = "#resetReplaces";
 
 // Keys of a schema's metadata.
 

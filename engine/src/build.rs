@@ -380,7 +380,7 @@ impl Builder<'_> {
             lookups: &lookups,
             secrets: self.components.secrets.as_ref(),
             clock: self.shared.clock.clone(),
-            room: self.shared.config.room.clone().at_level(self.shared.level),
+            room: self.shared.config.room.clone(),
         };
         let (mut operators, registry) = (operators::build_chain(steps, &context)?, &self.components.registry);
         let mut facts =

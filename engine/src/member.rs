@@ -10,7 +10,7 @@ use conveyor_epoch::{Backoff, Start, step_ratio, store_wait};
 use conveyor_model::life::Holder;
 use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Delivery, FORMAT, NEWEST, NodeInput, Plan, SinkPlan};
+use conveyor_model::plan::{Delivery, NodeInput, Plan, SinkPlan};
 use conveyor_model::progress::{self, Progress, Report};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::results::refilled;
@@ -149,10 +149,11 @@ impl Member {
     }
 
     async fn work(mut self) -> Result<()> {
-        if !(FORMAT..=NEWEST).contains(&self.part.plan.format) {
+        if !(1..=level::NEWEST).contains(&self.part.plan.format) {
             let message = format!(
-                "the plan has format version {}, but this engine supports {NEWEST}",
-                self.part.plan.format
+                "the plan has format version {}, but this engine supports {}",
+                self.part.plan.format,
+ level::NEWEST
             );
             return Err(Error::bad_input(codes::PLAN_FORMAT, message).help("compile the manifest again"));
         }
@@ -357,7 +358,6 @@ impl Member {
         Shared {
             plan: plan.clone(),
             incarnation: self.part.incarnation,
-            level: self.part.level,
             config: self.config.clone(),
             least_rows: crate::batch_size::least_rows(plan),
             drain_time: plan.drain_time(),

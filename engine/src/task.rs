@@ -38,8 +38,6 @@ use crate::source_order::SourceOrder;
 pub(crate) struct Shared {
     pub(crate) plan: Arc<Plan>,
     pub(crate) incarnation: Incarnation,
-    /// See [`crate::Portion::level`].
-    pub(crate) level: u32,
     pub(crate) config: Config,
     /// See [`Plan::drain_time`].
     pub(crate) drain_time: Duration,

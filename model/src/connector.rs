@@ -14,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use self::abilities::{Abilities, Surroundings};
-pub use self::descriptor::{Descriptor, EditionDefault, Purpose, SettingInfo, Syntax};
+pub use self::descriptor::{Descriptor, PlannedDefault, Purpose, SettingInfo, Syntax};
 pub use self::store::{STORE_FIELDS, StoreOptions};
 use crate::lookup::LookupConnector;
 use crate::plan::SinkPlan;

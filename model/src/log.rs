@@ -122,8 +122,7 @@ pub enum Command {
         /// Wall time of the proposal, in microseconds since 1970. Informational only.
         at_us: i64,
     },
-    /// Drains the pipeline and then closes its open windows; see [`PipelineState::closing`]. From
-    /// [`crate::level::THIRD`] on.
+    /// Drains the pipeline and then closes its open windows; see [`PipelineState::closing`].
     DrainFinal {
         /// The pipeline.
         pipeline: PipelineId,
@@ -172,7 +171,7 @@ pub enum Command {
         at_us: i64,
     },
     /// Writes stored objects and applies commands on pipelines: all of it, or nothing if any part is refused. The outcome is that of the
-    /// last command, if there is one. Only for a replicated log at [`crate::level::THIRD`].
+    /// last command, if there is one. Only for a replicated log.
     ChangeObjects {
         /// The revision of the stored objects that the caller saw.
         expect_revision: u64,

@@ -13,18 +13,6 @@ use crate::predicate::Predicate;
 use crate::step::Step;
 use crate::{Epoch, NodeId, PipelineId};
 
-/// The first plan format. A plan uses the oldest format that can express it; readers reject unknown ones.
-pub const FORMAT: u32 = 1;
-
-/// The version of plans with settings of connectors that the first release would silently ignore.
-pub const NEW_SETTINGS: u32 = 2;
-
-/// The version of plans with a [`crate::step::Extension`].
-pub const EXTENSIONS: u32 = 3;
-
-/// The newest version that this program reads.
-pub const NEWEST: u32 = crate::level::NEWEST;
-
 /// Whether a pipeline ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -51,7 +39,7 @@ pub enum Delivery {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
-    /// From [`FORMAT`] to [`NEWEST`].
+    /// The [level](crate::level) of its stored form. Two plans that differ only in this are the same plan.
     pub format: u32,
     /// The pipeline.
     pub pipeline: PipelineId,

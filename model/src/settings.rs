@@ -38,7 +38,7 @@
 //! | `inferred` | the source's `discover` may add it to the settings |
 //! | `since = 5` | the [level](crate::level) that added it; also for variants and with `flatten` |
 //! | `formerly = "word"` | releases before `since` behave as this value says, so they may run a plan that has it |
-//! | `edition2(default = true)` | its default from edition 2 on. `when`, `note` and `note_when` may follow: see [`EditionDefault`] |
+//! | `edition2(default = true)` | a default that the planner writes into new plans. `when` may follow: see [`PlannedDefault`] |
 //! | `purpose = Address` | its [`Purpose`](crate::connector::Purpose) |
 //! | `syntax = Url` | the [`Syntax`](crate::connector::Syntax) of its text |
 //! | `flatten` | the fields of this struct appear in its place. In an `Option` it is `None` unless its required fields are given |
@@ -55,7 +55,7 @@
 //! | `default` | implements `Default` from the defaults of the fields |
 //!
 //! [`ConnectorSpec`]: crate::connector::ConnectorSpec
-//! [`EditionDefault`]: crate::connector::EditionDefault
+//! [`PlannedDefault`]: crate::connector::PlannedDefault
 
 mod reader;
 mod table;

@@ -8,7 +8,7 @@ use conveyor_model::columns::Columns;
 use conveyor_model::message::is_hidden;
 use conveyor_model::plan::{Mode, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::types::type_name;
 
@@ -18,17 +18,23 @@ const LONGEST_TYPES: usize = 400;
 /// Gives a source's columns the types they have in `plan`, if the manifest still describes the same source.
 /// New columns are appended. `connector` says which settings are sniffed rather than written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
-    // A new switch that changes no rows leaves it the same source.
-    let settings = request.config.as_object().cloned().unwrap_or_default().into_iter();
-    let (switches, others): (Map<_, _>, _) =
-        settings.partition(|(name, value)| value.is_boolean() && !connector.alters_rows(name));
-    let plain = DiscoverRequest { config: others.into(), ..request.clone() };
-    if let Some(before) =
-        same_source(plan, connector, request).or_else(|| same_source(plan, connector, &plain))
-    {
+    if let Some(before) = same_source(plan, connector, request) {
         pin_types(before, found);
-        switches.into_iter().for_each(|(name, value)| found.config[name] = value);
+        set_switches(&mut found.config, connector, request);
     }
+}
+
+/// Whether a setting is a switch that changes no rows, which leaves its source the same.
+fn is_switch(connector: &dyn SourceConnector, name: &str, value: &Value) -> bool {
+    value.is_boolean() && !connector.alters_rows(name) && !connector.inferred_settings().contains(&name)
+}
+
+/// Gives the stored settings the switches of the manifest.
+fn set_switches(stored: &mut Value, connector: &dyn SourceConnector, request: &DiscoverRequest) {
+    let (Value::Object(stored), Value::Object(asked)) = (stored, &request.config) else { return };
+    stored.retain(|name, value| asked.contains_key(name) || !is_switch(connector, name, value));
+    let switches = asked.iter().filter(|(name, value)| is_switch(connector, name, value));
+    stored.extend(switches.map(|(name, value)| (name.clone(), value.clone())));
 }
 
 /// Likewise, but only for column order: rows appended to a text file must keep the same order.
@@ -55,7 +61,9 @@ pub fn without_input(
     request: &DiscoverRequest,
 ) -> Option<DiscoverRequest> {
     let before = same_source(plan, connector, request)?;
-    let (config, declared) = (before.config.clone(), discovered(before).cloned().collect());
+    let mut config = before.config.clone();
+    set_switches(&mut config, connector, request);
+    let declared = discovered(before).cloned().collect();
     Some(DiscoverRequest { config, declared, mode: Mode::Streaming, ..request.clone() })
 }
 
@@ -86,7 +94,11 @@ fn same_source<'a>(
     }
     let sources = plan.sources().map(|(_, source)| source);
     let mut sources = sources.filter(|s| s.name == *request.name && s.connector == connector.spec().name);
-    sources.next().filter(|before| is_same(before, request, connector.inferred_settings()))
+    sources.next().filter(|before| {
+        let mut switched = (*before).clone();
+        set_switches(&mut switched.config, connector, request);
+        is_same(&switched, request, connector.inferred_settings())
+    })
 }
 
 /// A source's columns, without those that the planner adds.

@@ -50,7 +50,5 @@ pub use conveyor_epoch::Settings as EpochSettings;
 #[doc(hidden)]
 pub use conveyor_epoch::failed_results;
 pub use isolation::Isolation;
-#[doc(hidden)]
-pub use migration as succession;
 pub use run::{Router, run, run_with};
 pub use sidecars::service::LEADER;

@@ -161,7 +161,7 @@ pub(crate) fn flights(plan: &Plan, place: impl Fn(TaskId) -> Option<String>) -> 
 mod tests {
     use conveyor_engine::SystemClock;
     use conveyor_model::Clock as _;
-    use conveyor_model::plan::{Delivery, DlqPlan, FORMAT, Forget, Mode, Wishes};
+    use conveyor_model::plan::{Delivery, DlqPlan, Forget, Mode, Wishes};
     use conveyor_net::{Callers, Certs, Exposure, Listener, Tls, TlsSettings, limits, write_certs};
     use conveyor_proto::v1::control_server::{Control, ControlServer};
     use tonic::{Request, Response, Status};
@@ -173,7 +173,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(folder.path().to_str().unwrap()).unwrap());
         let plan = |checkpoint_interval_ms| Plan {
-            format: FORMAT,
+            format: conveyor_model::level::NEWEST,
             pipeline: PipelineId::new("default", "p"),
             mode: Mode::Streaming,
             delivery: Delivery::ExactlyOnce,

@@ -140,7 +140,7 @@ fn a_cluster_without_sidecars_takes_all_pipelines_or_none_and_backs_up_its_objec
 /// Lets a pipeline archive a file for each day, each in a checkpoint of its own. Day 1 creates the pipeline.
 fn archive(it: &Setup, days: std::ops::Range<u32>) -> Result<()> {
     fs::create_dir_all(it.folder.path().join("in"))?;
-    let spec = "mode: job, source: {name: in, file: {path: 'in/*.ndjson'}}, \
+    let spec = "mode: job, laterRuns: incremental, source: {name: in, file: {path: 'in/*.ndjson'}}, \
                 sink: {name: out, file: {path: out, format: ndjson, existing: replace}}";
     it.write("Pipeline", "p", spec)?;
     for day in days {

@@ -15,11 +15,12 @@ use conveyor_tests::workspace::{cargo, files, metadata, short};
 const LAYERS: &[(&str, &[&str])] = &[
     ("model-derive", &[]),
     ("model", &["model-derive"]),
-    ("proto", &["model"]),
+    ("stored", &["model"]),
+    ("proto", &["model", "stored"]),
     ("sql", &["model"]),
     ("expr", &["model", "sql"]),
     ("objects", &["model"]),
-    ("store", &["model", "objects"]),
+    ("store", &["model", "objects", "stored"]),
     ("formats", &["model"]),
     ("connector-sdk", &["model", "objects", "formats"]),
     ("codecs", &["model", "objects", "formats", "connector-sdk"]),
@@ -74,6 +75,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 
 const ANYTHING: &[&str] = &[
     "model",
+    "stored",
     "proto",
     "expr",
     "objects",

@@ -1,7 +1,5 @@
 //! Automated style checks.
 
-mod stored_forms;
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

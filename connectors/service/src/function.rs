@@ -34,14 +34,9 @@ enum Takes {
 #[setting(default)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Function {
-    /// What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1.
+    /// What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default.
     #[setting(only = Lookup)]
-    #[setting(edition2(
-        default = "auto",
-        when = implies_no_call,
-        note = "a Python step would not see `_row`, and would be refused if its result depends on the batch",
-        note_when = names_function
-    ))]
+    #[setting(edition2(default = "auto", when = implies_no_call))]
     pub(crate) per: Option<Per>,
     /// Calls a Python step once for each group of rows with the same values in these columns.
     #[setting(default, only = Lookup)]
@@ -70,14 +65,9 @@ pub(crate) struct Function {
     pub(crate) is_concurrent: bool,
 }
 
-/// Whether these are the settings of `python`. Editions do not change how a running service is called.
-fn names_function(config: &serde_json::Value, _: Mode) -> bool {
-    !config["function"].is_null()
-}
-
 /// Whether no other setting of a Python step implies what it is called on.
-fn implies_no_call(config: &serde_json::Value, mode: Mode) -> bool {
-    names_function(config, mode) && config["groupBy"].is_null() && config["takes"].is_null()
+fn implies_no_call(config: &serde_json::Value, _: Mode) -> bool {
+    functions::has_default_call(config)
 }
 
 /// Writes the hidden settings of [`Function`]. A service that gets batches with `_row` needs none of them.

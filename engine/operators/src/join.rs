@@ -29,7 +29,7 @@ use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::windows::{self, TimeCondition};
-use conveyor_model::{Batch, Result, Watermark, credit, level};
+use conveyor_model::{Batch, Result, Watermark, credit};
 
 use self::chunk::Chunk;
 use self::deletes::Deletes;
@@ -118,7 +118,10 @@ pub(crate) fn build(
     let join: windows::Join = extension.settings()?;
     let inputs = [Input::new(step, &join, LEFT)?, Input::new(step, &join, RIGHT)?];
     let output = Output::new(step, &join, &inputs)?;
-    if Mode::of(&join) == Mode::Whole && context.room.level() >= level::FOURTH {
+    let hashes = Mode::of(&join) == Mode::Whole;
+    #[cfg(test)]
+    let hashes = hashes && !context.room.has_merge_join();
+    if hashes {
         return whole::build(inputs, output, join.retention.max_bytes, context);
     }
     let sides = [inputs[LEFT].empty_side(&join)?, inputs[RIGHT].empty_side(&join)?];

@@ -7,7 +7,7 @@ use quote::quote;
 use syn::ext::IdentExt as _;
 use syn::{Data, DataEnum, DataStruct, DeriveInput, Error, Field, Ident, Result, parse_macro_input};
 
-use self::options::{Edition, Options};
+use self::options::{Options, Planned};
 
 const STRUCT_OPTIONS: &str = "connector validate default operational since";
 const FIELD_OPTIONS: &str = "name default shown_default kind min max flatten only operational alters_rows \
@@ -111,7 +111,7 @@ fn table_entry(
         true => quote!(false),
         false => quote!(#ty::REQUIRED),
     };
-    let shown = options.default.as_deref().or(options.shown_default.as_deref());
+    let shown = options.shown_default.as_deref().or(options.default.as_deref());
     let shown = optional(shown.map(|text| if text.is_empty() { "\"\"" } else { text }));
     let default = optional(options.default.as_ref());
     let only = optional(options.only.as_ref().map(|role| quote!(__settings::Role::#role)));
@@ -137,12 +137,12 @@ fn declaration(field: &Field, index: usize, options: &Options) -> Result<TokenSt
     let formerly = options.formerly.iter();
     let purpose = options.purpose.iter();
     let syntax = options.syntax.iter();
-    let edition = options.edition.iter().map(|edition| edition_default(&entry, edition));
+    let planned = options.planned.iter().map(|planned| planned_default(&entry, planned));
     let assignments = quote! {
         #(setting.formerly = Some(#formerly);)*
         #(setting.purpose = Some(__connector::Purpose::#purpose);)*
         #(setting.syntax = Some(__connector::Syntax::#syntax);)*
-        #(setting.edition_default = Some(#edition);)*
+        #(setting.planned_default = Some(#planned);)*
     };
     if options.has("flatten") {
         if !assignments.is_empty() {
@@ -166,17 +166,13 @@ fn declaration(field: &Field, index: usize, options: &Options) -> Result<TokenSt
     })
 }
 
-fn edition_default(entry: &TokenStream, edition: &Edition) -> TokenStream {
-    let Edition { number, default, .. } = edition;
-    let when = edition.when.iter();
-    let note = optional(edition.note.as_ref());
-    let note_when = optional(edition.note_when.as_ref());
+fn planned_default(entry: &TokenStream, planned: &Planned) -> TokenStream {
+    let default = &planned.default;
+    let when = planned.when.iter();
     quote!({
-        let mut edition = #entry.edition_default(#number, #default);
-        #(edition.when = #when;)*
-        edition.note = #note;
-        edition.note_when = #note_when;
-        edition
+        let mut planned = #entry.planned_default(#default);
+        #(planned.when = #when;)*
+        planned
     })
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Options {
     pub(crate) only: Option<Ident>,
     pub(crate) since: Option<Expr>,
     pub(crate) formerly: Option<String>,
-    pub(crate) edition: Option<Edition>,
+    pub(crate) planned: Option<Planned>,
     pub(crate) purpose: Option<Ident>,
     pub(crate) syntax: Option<Ident>,
     /// Options without a value.
@@ -49,7 +49,7 @@ impl Options {
                     "kind" => options.kind = Some(meta.value()?.parse()?),
                     "since" => options.since = Some(meta.value()?.parse()?),
                     "formerly" => options.formerly = text()?,
-                    "edition2" => options.edition = Some(Edition::read(2, &meta)?),
+                    "edition2" => options.planned = Some(Planned::read(&meta)?),
                     "purpose" => options.purpose = Some(meta.value()?.parse()?),
                     "syntax" => options.syntax = Some(meta.value()?.parse()?),
                     _ => options.flags.push(option.clone()),
@@ -66,31 +66,24 @@ impl Options {
 }
 
 /// The contents of `edition2(…)`.
-#[derive(Default)]
-pub(crate) struct Edition {
-    pub(crate) number: i64,
+pub(crate) struct Planned {
     pub(crate) default: String,
     pub(crate) when: Option<Expr>,
-    pub(crate) note: Option<Expr>,
-    pub(crate) note_when: Option<Expr>,
 }
 
-impl Edition {
-    fn read(number: i64, list: &ParseNestedMeta<'_>) -> Result<Self> {
-        let mut edition = Self { number, ..Self::default() };
+impl Planned {
+    fn read(list: &ParseNestedMeta<'_>) -> Result<Self> {
         let mut default = None;
+        let mut when = None;
         list.parse_nested_meta(|meta| {
             match meta.path.require_ident()?.to_string().as_str() {
                 "default" => default = Some(literal_text(meta.value()?.parse()?)?),
-                "when" => edition.when = Some(meta.value()?.parse()?),
-                "note" => edition.note = Some(meta.value()?.parse()?),
-                "note_when" => edition.note_when = Some(meta.value()?.parse()?),
-                _ => return Err(meta.error("expected one of: default when note note_when")),
+                "when" => when = Some(meta.value()?.parse()?),
+                _ => return Err(meta.error("expected `default` or `when`")),
             }
             Ok(())
         })?;
-        edition.default = default.ok_or_else(|| list.error("an edition needs `default = …`"))?;
-        Ok(edition)
+        Ok(Self { default: default.ok_or_else(|| list.error("it needs `default = …`"))?, when })
     }
 }
 

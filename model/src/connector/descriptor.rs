@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 use super::{Abilities, ConnectorSpec, FieldKind, FieldSpec, released};
-use crate::level;
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 
@@ -33,8 +32,8 @@ pub struct SettingInfo {
     pub added_words: &'static [(&'static str, u32)],
     /// The word for what releases without this setting do. They can run a plan that has it.
     pub formerly: Option<&'static str>,
-    /// Its default in later editions.
-    pub edition_default: Option<EditionDefault>,
+    /// The default that the planner writes into a plan.
+    pub planned_default: Option<PlannedDefault>,
     /// What it means to the planner or the engine.
     pub purpose: Option<Purpose>,
     /// The kind of its text, if that is not plain.
@@ -53,7 +52,7 @@ pub enum Purpose {
     Incremental,
     /// The planner fills in the columns that a source's `Schema` object marks as optional.
     OptionalColumns,
-    /// Since edition 2, its value names a step that has no name.
+    /// Its value names a step that has no name.
     StepName,
 }
 
@@ -77,27 +76,13 @@ pub enum Syntax {
     Regex,
 }
 
-/// A default that the planner writes into the settings of a source, sink or step, so that connectors need not know editions.
+/// A default that the planner writes into the settings of a source, sink or step. A stored plan without the setting keeps the plain default.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct EditionDefault {
-    /// The first edition that has this default.
-    pub edition: i64,
+pub struct PlannedDefault {
     /// The default, as a plan holds it.
     pub value: Value,
     /// Whether it applies, given the connector's settings.
     pub when: fn(&Value, Mode) -> bool,
-    /// What `plan` tells a pipeline of an earlier edition. Continues "with `edition: 2`, ".
-    pub note: Option<&'static str>,
-    /// Whether the note is shown, if that differs from `when`.
-    pub note_when: Option<fn(&Value, Mode) -> bool>,
-}
-
-impl EditionDefault {
-    /// A default that always applies, and has no note.
-    pub fn new(edition: i64, value: Value) -> Self {
-        Self { edition, value, when: |_, _| true, note: None, note_when: None }
-    }
 }
 
 impl Descriptor {
@@ -126,28 +111,17 @@ impl Descriptor {
         syntax_at(&self.settings, path)
     }
 
-    /// Adds the defaults of an edition for the settings that `config` does not give.
-    pub fn apply_edition(&self, edition: i64, mode: Mode, config: &mut Value) {
-        for (name, default) in self.edition_defaults() {
-            if default.edition <= edition && config[name].is_null() && (default.when)(config, mode) {
+    /// Adds the [`PlannedDefault`] of each setting that `config` does not give.
+    pub fn add_planned_defaults(&self, mode: Mode, config: &mut Value) {
+        for setting in &self.settings {
+            let name = setting.spec.name;
+            if let Some(default) = &setting.planned_default
+                && config[name].is_null()
+                && (default.when)(config, mode)
+            {
                 config[name] = default.value.clone();
             }
         }
-    }
-
-    /// What the editions after this one would do differently with `config`.
-    pub fn edition_notes(&self, edition: i64, mode: Mode, config: &Value) -> Vec<&'static str> {
-        self.edition_defaults()
-            .filter(|(name, default)| default.edition > edition && config[*name].is_null())
-            .filter(|(_, default)| default.note_when.unwrap_or(default.when)(config, mode))
-            .filter_map(|(_, default)| default.note)
-            .collect()
-    }
-
-    fn edition_defaults(&self) -> impl Iterator<Item = (&'static str, &EditionDefault)> {
-        self.settings
-            .iter()
-            .filter_map(|setting| Some((setting.spec.name, setting.edition_default.as_ref()?)))
     }
 
     /// The settings in `config` that are newer than the connector, each with its level: `catalog.path`, or `format: record` if only
@@ -170,10 +144,10 @@ impl SettingInfo {
         };
         Self {
             spec: *spec,
-            since: level::FIRST,
+            since: 1,
             added_words: &[],
             formerly: None,
-            edition_default: None,
+            planned_default: None,
             purpose: released::purpose(spec.name),
             syntax: released::syntax(spec.name, item),
             nested,
@@ -268,9 +242,9 @@ mod tests {
         /// Nested settings.
         #[setting(default, since = 3)]
         routes: Vec<Route>,
-        /// Depends on the edition.
+        /// The planner writes its default.
         #[setting(since = 4, formerly = "plain")]
-        #[setting(edition2(default = "packed", when = is_job, note = "it would pack"))]
+        #[setting(edition2(default = "packed", when = is_job))]
         packing: Option<Packing>,
         #[setting(flatten, since = 4)]
         main: Route,
@@ -320,19 +294,11 @@ mod tests {
     }
 
     #[test]
-    fn the_default_of_an_edition_is_applied_or_noted_unless_the_setting_is_given() {
-        let cases = [
-            (1, Mode::Job, None, None, vec!["it would pack"]),
-            (1, Mode::Job, Some("plain"), Some("plain"), vec![]),
-            (1, Mode::Streaming, None, None, vec![]),
-            (2, Mode::Job, None, Some("packed"), vec![]),
-            (2, Mode::Job, Some("plain"), Some("plain"), vec![]),
-            (2, Mode::Streaming, None, None, vec![]),
-        ];
-        for (edition, mode, given, planned, notes) in cases {
+    fn a_planned_default_is_added_unless_the_setting_is_given() {
+        let cases = [(Mode::Job, None, Some("packed")), (Mode::Job, Some("plain"), Some("plain")), (Mode::Streaming, None, None)];
+        for (mode, given, planned) in cases {
             let mut config = json!({"packing": given});
-            assert_eq!(broker().edition_notes(edition, mode, &config), notes);
-            broker().apply_edition(edition, mode, &mut config);
+            broker().add_planned_defaults(mode, &mut config);
             assert_eq!(config["packing"].as_str(), planned);
         }
     }

@@ -1,6 +1,6 @@
 //! Keeps the descriptor of a built-in connector for wrappers that were written before descriptors existed.
 //!
-//! Such a wrapper forwards `spec()` but not `descriptor()`, and would silently lose the defaults of its edition. A spec is
+//! Such a wrapper forwards `spec()` but not `descriptor()`, and would silently lose its planned defaults. A spec is
 //! static, so its address identifies the wrapped connector and its role.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::ConnectorSettings;
 use super::reader::default_value;
-use crate::connector::{ConnectorSpec, EditionDefault, FieldKind, FieldSpec, SettingInfo};
+use crate::connector::{ConnectorSpec, PlannedDefault, FieldKind, FieldSpec, SettingInfo};
 
 /// What a connector is used as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,9 +47,10 @@ impl Field {
         }
     }
 
-    /// An edition's default, from its form in a manifest. An invalid one stays text, which the parser then reports.
-    pub fn edition_default(&self, edition: i64, text: &str) -> EditionDefault {
-        EditionDefault::new(edition, default_value(&self.spec.kind, text).unwrap_or_else(|| text.into()))
+    /// A planned default, from its form in a manifest. An invalid one stays text, which the parser then reports.
+    pub fn planned_default(&self, text: &str) -> PlannedDefault {
+        let value = default_value(&self.spec.kind, text).unwrap_or_else(|| text.into());
+        PlannedDefault { value, when: |_, _| true }
     }
 }
 

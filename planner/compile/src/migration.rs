@@ -48,9 +48,6 @@ impl Accept {
     }
 }
 
-#[doc(hidden)]
-pub use self::migrate as succeed;
-
 /// The diff from the current plan `old` to `new`, including sources that earlier versions have read.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_schema::Schema;
 use conveyor_model::PipelineId;
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, FORMAT, Forget, Mode, NodeInput, NodeOutput, Retry, SinkPlan, SourcePlan,
+    Delivery, DlqPlan, Edge, Forget, Mode, NodeInput, NodeOutput, Retry, SinkPlan, SourcePlan,
 };
 use conveyor_model::predicate::Predicate;
 use proptest::prelude::*;
@@ -38,7 +38,7 @@ fn chain(widths: &[u32]) -> Plan {
         capacity: None,
     };
     Plan {
-        format: FORMAT,
+        format: conveyor_model::level::NEWEST,
         pipeline: PipelineId::new("default", "p"),
         mode: Mode::Job,
         delivery: Delivery::ExactlyOnce,

@@ -104,8 +104,6 @@ fn a_comma_that_ends_a_value_is_named() {
 fn a_comparison_that_cannot_mean_what_was_written_is_refused() {
     for (condition, help) in [
         ("dest > 100", "schema: {dest: float64}"),
-        ("dest IN (1, 2.5)", "schema: {dest: float64}"),
-        ("dest = distance", "CAST(dest AS DOUBLE)"),
         ("substr(dest, 1, 2) >= 10", "CAST(… AS DOUBLE)"),
         ("time_hour > 2013", "date_part('year', …)"),
         ("time_hour > 20130201", "'2013-02-01'"),
@@ -121,6 +119,13 @@ fn a_comparison_that_cannot_mean_what_was_written_is_refused() {
         ("format_datetime(time_hour, '%Y') = '2013'", "to_char(t, '%Y-%m-%d')"),
     ] {
         let found = advice(&format!("    - filter: \"{}\"", condition.replace('"', "\\\"")));
+        assert!(found.len() == 1 && found[0].1.contains(help), "{condition}: {found:?}");
+    }
+    // DuckDB casts the text in these.
+    for (condition, help) in
+        [("dest IN (1, 2.5)", "schema: {dest: float64}"), ("dest = distance", "CAST(dest AS DOUBLE)")]
+    {
+        let found = advice(&format!("    - filter: {condition}\n  dialect: datafusion"));
         assert!(found.len() == 1 && found[0].1.contains(help), "{condition}: {found:?}");
     }
     for fine in [

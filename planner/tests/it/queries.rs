@@ -29,7 +29,7 @@ fn ids_and_versions_stay() {
     ] {
         let manifest = pipeline(&format!("    - {steps}"))
             .replace("in.csv}", "in.csv}, eventTime: {column: time_hour}")
-            .replace("mode: job", &format!("mode: {mode}"));
+            .replace("mode: job", &format!("mode: {mode}\n  dialect: datafusion"));
         let [compiled, rescaled] =
             [2, 1].map(|parallelism| compiled_with(&manifest, Pushdown::Exact, parallelism));
         let [version, same] = [&compiled, &rescaled].map(|of| {

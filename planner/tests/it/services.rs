@@ -6,6 +6,7 @@ use arrow_schema::{Schema, SchemaRef};
 use async_trait::async_trait;
 use conveyor_model::connector::fields::{optional, required};
 use conveyor_model::connector::{ConnectorSpec, FieldKind, Registry};
+use conveyor_model::credit::Capacity;
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode, NodeOutput, Plan};
 use conveyor_model::service::ServiceRef;
@@ -292,7 +293,9 @@ fn a_capacity_is_divided_among_the_channels_of_its_step() {
     let steps = "    - {name: a, filter: day > 1, parallelism: 5, capacity: 1000}\n    - {name: b, filter: day > 2, parallelism: 1, capacity: 5KiB}";
     let plan = planned(&pipeline(steps)).unwrap().plan;
     let edges: Vec<_> = plan.edges.iter().map(|edge| (&*edge.name, edge.window_bytes)).collect();
-    assert_eq!(edges, [("flights->a#100-rows", 8 << 20), ("a->b#1024-bytes", 1024), ("b->out", 8 << 20)]);
+    assert_eq!(edges, [("flights->a", 8 << 20), ("a->b", 1024), ("b->out", 8 << 20)]);
+    let capacities: Vec<_> = plan.edges.iter().map(|edge| edge.capacity).collect();
+    assert_eq!(capacities, [Some(Capacity::Rows(100)), Some(Capacity::Bytes(1024)), None]);
     assert!(planned(&pipeline(&steps.replace("1000", "0"))).is_err());
 }
 

@@ -10,7 +10,7 @@ use arrow_schema::Schema;
 use conveyor_model::level::PREVIOUS;
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase, PipelineState};
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, FORMAT, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry,
+    Delivery, DlqPlan, Edge, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry,
     SinkPlan, SourcePlan,
 };
 use conveyor_model::predicate::Predicate;
@@ -312,7 +312,7 @@ pub(super) fn plan(name: &str, mode: Mode) -> Plan {
         capacity: None,
     };
     Plan {
-        format: FORMAT,
+        format: conveyor_model::level::NEWEST,
         pipeline: PipelineId::new("default", name),
         mode,
         delivery: Delivery::ExactlyOnce,

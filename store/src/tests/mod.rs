@@ -100,7 +100,7 @@ fn manifest(epoch: u64, parent: Option<(u64, ManifestRef)>, state: &[StateRef]) 
 
 fn plan() -> Plan {
     Plan {
-        format: conveyor_model::plan::FORMAT,
+        format: 1,
         pipeline: pipeline(),
         mode: Default::default(),
         delivery: Default::default(),

@@ -33,8 +33,8 @@ pub(crate) struct Config {
     /// Where a column cannot hold null: writes the default of a number, text or time, and an empty array, map or tuple. Otherwise the row becomes a dead letter.
     #[setting(default = false)]
     pub(super) null_as_default: bool,
-    /// Reads a time without a zone in the zone of its column, as in `DateTime('Europe/Berlin')`. Otherwise it counts as UTC. On by default in edition 2.
-    #[setting(default = false, edition2(default = true))]
+    /// Reads a time without a zone in the zone of its column, as in `DateTime('Europe/Berlin')`. With `false`, it counts as UTC.
+    #[setting(default = false, shown_default = "true", edition2(default = true))]
     pub(super) use_column_zone: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`.
     #[setting(operational)]

@@ -263,9 +263,8 @@ pub struct SourceConfig {
     /// In a job, fails unless `path` and each of `paths` match a file. Scripts set it.
     #[setting(default = false, only = Source, operational)]
     pub(crate) require_each_path: bool,
-    /// Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts.
-    #[setting(default = false, only = Source, operational)]
-    #[setting(edition2(default = true, note = "a CSV file that lacks a used column would stop the run", note_when = may_read_csv))]
+    /// Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls.
+    #[setting(default = false, shown_default = "true", edition2(default = true), only = Source, operational)]
     pub(crate) require_columns: bool,
     /// With `requireColumns`: the columns that a file may lack.
     #[setting(default, only = Source, operational)]
@@ -297,10 +296,6 @@ pub(crate) enum FileFormat {
     Ipc,
     /// Avro object container file.
     Avro,
-}
-
-fn may_read_csv(config: &Value, _: Mode) -> bool {
-    SourceConfig::from_config(config).is_ok_and(|config| config.may_read_csv())
 }
 
 impl SourceConfig {

@@ -81,9 +81,9 @@ pub struct SinkConfig {
     #[setting(kind = Duration, operational)]
     pub(crate) roll_time: Option<u64>,
     /// `checkpoint` closes and publishes all files at each checkpoint. With `roll`, a stream keeps them open until one has `rollSize` or
-    /// `rollTime`. That is the default in edition 2 if `rollTime` is set.
+    /// `rollTime`. That is the default in a stream if `rollTime` is set.
     #[setting(default = "checkpoint", operational)]
-    #[setting(edition2(default = "roll", when = streams_with_roll_time, note = "files would stay open across checkpoints until `rollTime`"))]
+    #[setting(edition2(default = "roll", when = streams_with_roll_time))]
     pub(crate) publish: Publish,
     /// Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value whenever it publishes.
     #[setting(default)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use arrow_schema::SchemaRef;
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, EventTime, FORMAT, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan,
+    Delivery, DlqPlan, Edge, EventTime, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan,
     Retry, SinkPlan, SourcePlan,
 };
 use conveyor_model::predicate::Predicate;
@@ -20,7 +20,7 @@ impl PlanBuilder {
     pub fn new(mode: Mode, schema: SchemaRef) -> Self {
         Self(
             Plan {
-                format: FORMAT,
+                format: conveyor_model::level::NEWEST,
                 pipeline: PipelineId::new("default", "test"),
                 mode,
                 delivery: Delivery::ExactlyOnce,

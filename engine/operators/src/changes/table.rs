@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use conveyor_model::changes::{CHANGE, Effect, LACKS_VALUES, MISSING, Op, TABLE};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::{Extension, Step};
-use conveyor_model::{Batch, Error, Result, level};
+use conveyor_model::{Batch, Error, Result};
 
 use super::rejected;
 use super::store::{OUTPUT, Sign, Store};
@@ -31,8 +31,6 @@ struct Table {
     rows: RowCodec,
     has_one_log: bool,
     key_names: Vec<String>,
-    /// Earlier releases cannot read the state that it needs for that.
-    keeps_rejected: bool,
 }
 
 /// What a change leaves of its row.
@@ -52,7 +50,6 @@ pub(crate) fn build(step: &Step, _: &Extension, context: &BuildContext<'_>) -> R
         rows: RowCodec::of_rows(&step.output)?,
         has_one_log: settings(step)?.has_one_log,
         key_names: grouping.key.clone(),
-        keeps_rejected: context.room.level() >= level::SIXTH,
     };
     operator(step, table, Store::new(step, &[], &[], grouping.retention.max_bytes, context)?, context)
 }
@@ -103,7 +100,7 @@ impl Table {
             if has_rejected {
                 rejected::remove(bytes, store, out)?;
             }
-            if outcome == Outcome::Rejected && self.keeps_rejected {
+            if outcome == Outcome::Rejected {
                 rejected::add(bytes, tables.as_ref().and_then(|tables| text(tables, row)), store, out)?;
                 has_rejected = true;
             }

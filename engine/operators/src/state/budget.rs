@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use conveyor_model::level;
 
 /// A state updates the shared total only after changing by this many bytes.
 const STEP: u64 = 64 << 10;
 
-/// A memory budget for keyed state, which clones share, and the [version](level) of the formats that the state may use.
+/// A memory budget for keyed state, which clones share.
 #[derive(Debug, Clone)]
-pub struct MemoryBudget(Arc<Pool>, u32);
+pub struct MemoryBudget(Arc<Pool>, #[cfg(test)] bool);
 
 #[derive(Debug)]
 struct Pool {
@@ -27,16 +26,21 @@ impl MemoryBudget {
     /// Allows `memory_bytes` in memory; the rest spills to files in `folder`.
     pub fn new(memory_bytes: u64, folder: PathBuf) -> Self {
         let (states, used, spilled) = Default::default();
-        Self(Arc::new(Pool { memory_bytes, folder, states, used, spilled }), level::NEWEST)
+        Self(
+ Arc::new(Pool { memory_bytes, folder, states, used, spilled }),
+ #[cfg(test)]
+ false,
+)
     }
 
-    /// The same budget for a cluster of this version.
-    #[must_use]
-    pub fn at_level(self, level: u32) -> Self {
-        Self(self.0, level)
+    /// The same budget, with which a join of whole inputs merges them. Releases up to format level 3 have stored such state.
+    #[cfg(test)]
+    pub(crate) fn with_merge_join(self, merges: bool) -> Self {
+        Self(self.0, merges)
     }
 
-    pub(crate) fn level(&self) -> u32 {
+    #[cfg(test)]
+    pub(crate) fn has_merge_join(&self) -> bool {
         self.1
     }
 

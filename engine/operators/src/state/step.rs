@@ -12,7 +12,7 @@ use std::ops::{Range, RangeInclusive};
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, take_record_batch};
-use conveyor_model::{Error, Result, Watermark, credit, level};
+use conveyor_model::{Error, Result, Watermark, credit};
 
 use super::budget::Reservation;
 use super::chunks::{Chunk, ChunkId, Chunks, Content, HashRange, SLAB_BYTES};
@@ -80,7 +80,7 @@ impl StepState {
         Ok(Self {
             chunks: Chunks::new(kinds.len(), Folder(budget.folder())),
             next_chunk: 0,
-            packs: context.room.level() >= level::FOURTH,
+            packs: true,
             values: Values::new(budget.share(), Folder(budget.folder())),
             watermark: Watermark::MIN,
             budget,

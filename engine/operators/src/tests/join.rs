@@ -388,13 +388,13 @@ fn the_hash_join_equals_the_merge_join_and_continues_its_state() {
         let spread = |row: Row| Row { key: row.key.map(|key| key * spread), ..row };
         let rows = [(); 2].map(|()| Vec::from_iter(random.rows(keys).into_iter().map(spread)));
         let cuts = rows.each_ref().map(|rows| rows.split_at(rows.len() * random.pick(&[0, 1, 2]) / 2));
-        let [merged, hashed] = [3, 4].map(|last_level| {
+        let [merged, hashed] = [true, false].map(|merges_last| {
             let mut subtasks = Subtasks::new(join.clone(), random.pick(&[SMALL, LARGE]));
             (subtasks.operators, subtasks.parts) = Default::default();
-            for (level, rows) in
-                [(3, cuts.map(|cut| cut.0.to_vec())), (last_level, cuts.map(|cut| cut.1.to_vec()))]
+            for (merges, rows) in
+                [(true, cuts.map(|cut| cut.0.to_vec())), (merges_last, cuts.map(|cut| cut.1.to_vec()))]
             {
-                subtasks.budget = subtasks.budget.clone().at_level(level);
+                subtasks.budget = subtasks.budget.clone().with_merge_join(merges);
                 subtasks.restart(random.pick(&[1, 2]));
                 random.feed(&mut subtasks, &rows);
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use arrow::datatypes::SchemaRef;
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, EventTime, FORMAT, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan,
+    Delivery, DlqPlan, Edge, EventTime, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan,
     Retry, SinkPlan, SourcePlan, Wishes,
 };
 use conveyor_model::predicate::Predicate;
@@ -114,7 +114,7 @@ pub(crate) fn plan(
     };
     let edges = edges.into_iter().map(edge).collect();
     let mut plan = Plan {
-        format: FORMAT,
+        format: conveyor_model::level::NEWEST,
         pipeline: id(name),
         mode,
         delivery: Delivery::ExactlyOnce,

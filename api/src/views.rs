@@ -210,7 +210,7 @@ pub struct DryRun {
 pub struct PlanBody {
     /// YAML documents.
     #[schema(
-        example = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  edition: 2\n  mode: job\n  source: {name: in, generator: {rows: 1000}}\n  sink: {name: out, blackhole: {}}\n"
+        example = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  mode: job\n  source: {name: in, generator: {rows: 1000}}\n  sink: {name: out, blackhole: {}}\n"
     )]
     pub manifest: String,
 }
@@ -221,7 +221,7 @@ pub struct PlanBody {
 pub struct ApplyBody {
     /// YAML documents: the pipeline and the objects that it names. Other pipelines among them are left alone.
     #[schema(
-        example = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  edition: 2\n  mode: job\n  source: {name: in, generator: {rows: 1000}}\n  sink: {name: out, blackhole: {}}\n"
+        example = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  mode: job\n  source: {name: in, generator: {rows: 1000}}\n  sink: {name: out, blackhole: {}}\n"
     )]
     pub manifest: String,
     /// Proceed even if state would be lost.

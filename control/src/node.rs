@@ -296,7 +296,14 @@ impl Node {
         let reference = self.store.replace_plan(current.as_ref(), plan).await?;
         let at_us = SystemClock::new().wall_us();
         let pipeline = plan.pipeline.clone();
-        let command = Command::PutPlan { pipeline, plan: reference, expect_version, expect_epoch: None, reset: false, at_us };
+        let command = Command::PutPlan {
+            pipeline,
+            plan: reference,
+            expect_version,
+            expect_epoch: None,
+            reset: false,
+            at_us,
+        };
         self.propose_plan(&plan.pipeline, command).await
     }
 

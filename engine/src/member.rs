@@ -153,7 +153,7 @@ impl Member {
             let message = format!(
                 "the plan has format version {}, but this engine supports {}",
                 self.part.plan.format,
- level::NEWEST
+                level::NEWEST
             );
             return Err(Error::bad_input(codes::PLAN_FORMAT, message).help("compile the manifest again"));
         }

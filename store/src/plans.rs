@@ -51,7 +51,12 @@ impl Store {
     ///
     /// # Errors
     /// Otherwise those of [`Self::get_plan`].
-    pub async fn plan_to_replace(&self, current: Option<&ManifestRef>, new: &Plan, is_reset: bool) -> Result<Option<Plan>> {
+    pub async fn plan_to_replace(
+        &self,
+        current: Option<&ManifestRef>,
+        new: &Plan,
+        is_reset: bool,
+    ) -> Result<Option<Plan>> {
         let Some(reference) = current else { return Ok(None) };
         match self.get_plan(reference).await {
             Err(lost) if lost.kind() == Kind::Corrupt => match self.is_same_plan(current, new).await? {

@@ -147,6 +147,24 @@ fn layer(short: &str) -> &str {
 }
 
 #[test]
+fn no_folder_depends_on_one_above_it() {
+    let packages = metadata().unwrap()["packages"].as_array().unwrap().clone();
+    let is_in = |path: &serde_json::Value, folder: &str| {
+        path.as_str().is_some_and(|path| short(std::path::Path::new(path)).split('/').next() == Some(folder))
+    };
+    for (lower, upper) in [("planner", "engine"), ("formats", "connectors")] {
+        let crates: Vec<_> =
+            packages.iter().filter(|package| is_in(&package["manifest_path"], lower)).collect();
+        assert!(!crates.is_empty(), "{lower}");
+        for package in crates {
+            for need in package["dependencies"].as_array().unwrap() {
+                assert!(!is_in(&need["path"], upper), "{} depends on {}", package["name"], need["name"]);
+            }
+        }
+    }
+}
+
+#[test]
 fn every_crate_depends_on_lower_layers_only() {
     let mut wrong = Vec::new();
     for (package, needs) in dependencies() {

@@ -295,7 +295,11 @@ mod tests {
 
     #[test]
     fn a_planned_default_is_added_unless_the_setting_is_given() {
-        let cases = [(Mode::Job, None, Some("packed")), (Mode::Job, Some("plain"), Some("plain")), (Mode::Streaming, None, None)];
+        let cases = [
+            (Mode::Job, None, Some("packed")),
+            (Mode::Job, Some("plain"), Some("plain")),
+            (Mode::Streaming, None, None),
+        ];
         for (mode, given, planned) in cases {
             let mut config = json!({"packing": given});
             broker().add_planned_defaults(mode, &mut config);

@@ -2,7 +2,7 @@
 
 use super::ConnectorSettings;
 use super::reader::default_value;
-use crate::connector::{ConnectorSpec, PlannedDefault, FieldKind, FieldSpec, SettingInfo};
+use crate::connector::{ConnectorSpec, FieldKind, FieldSpec, PlannedDefault, SettingInfo};
 
 /// What a connector is used as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

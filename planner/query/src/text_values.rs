@@ -281,7 +281,11 @@ impl TextUses {
             Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::BinaryOp { op: LongArrow, .. } => {}
             Expr::Trim { trim_where, trim_what, trim_characters, .. }
                 if *trim_where != Some(TrimWhereField::Leading)
-                    && trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten()).all(has_space) => {}
+                    && trim_what
+                        .as_deref()
+                        .into_iter()
+                        .chain(trim_characters.iter().flatten())
+                        .all(has_space) => {}
             Expr::Cast { expr, .. } => self.cast(self.of(expr)),
             Expr::BinaryOp { left, op: Eq | NotEq, right }
             | Expr::IsDistinctFrom(left, right)
@@ -330,7 +334,9 @@ impl TextUses {
         let texts = Vec::from_iter(values.iter().filter_map(|value| self.of(value)));
         match name_of(call).as_str() {
             "count" | "cardinality" | "array_length" => None,
-            "rtrim" | "btrim" | "trim" if values.iter().skip(1).all(|characters| has_space(characters)) => None,
+            "rtrim" | "btrim" | "trim" if values.iter().skip(1).all(|characters| has_space(characters)) => {
+                None
+            }
             name if name.starts_with("json_") => None,
             "coalesce" | "ifnull" | "nvl" | "if" | "first" | "last" | "first_value" | "last_value"
             | "any_value" => self.chosen(&values),

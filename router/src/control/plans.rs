@@ -424,7 +424,12 @@ impl Host for Server<'_> {
         self.control.close_files(stored, next, state).await
     }
 
-    async fn stop_for_reset(&self, stored: &Plan, state: PipelineState, accept: Accept) -> Result<PipelineState> {
+    async fn stop_for_reset(
+        &self,
+        stored: &Plan,
+        state: PipelineState,
+        accept: Accept,
+    ) -> Result<PipelineState> {
         let stopped = self.control.drain_for_reset(stored, state, accept).await?;
         // Another change may have come during the drain.
         self.check_version(&stopped).map(|()| stopped)

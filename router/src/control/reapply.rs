@@ -36,12 +36,14 @@ impl Control {
     ) -> Vec<Diagnostic> {
         // A reset is also the way out of a plan that cannot be read.
         let old = self.current_plan(state).await.ok().flatten();
-        let found = self.checks().warnings(&self.0.place, state, old.as_ref(), &planned.plan, accept).await.unwrap_or_else(
-            |error| {
+        let found = self
+            .checks()
+            .warnings(&self.0.place, state, old.as_ref(), &planned.plan, accept)
+            .await
+            .unwrap_or_else(|error| {
                 tracing::debug!(%error, "the effect of an edit on rows cannot be determined");
                 Vec::new()
-            },
-        );
+            });
         let id = &planned.plan.pipeline;
         found.into_iter().filter_map(|one| objects.warning(id, one.code, one.message, one.help)).collect()
     }

@@ -14,7 +14,7 @@ use crate::manifests::Failure;
 const VALUES: &str = "values";
 
 fn example() -> &'static str {
-    "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  edition: 2\n  mode: job\n  \
+    "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: orders}\nspec:\n  mode: job\n  \
      source: {name: in, generator: {rows: 1000}}\n  sink: {name: out, blackhole: {}}\n"
 }
 

@@ -10,8 +10,8 @@ use arrow_schema::Schema;
 use conveyor_model::level::PREVIOUS;
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase, PipelineState};
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry,
-    SinkPlan, SourcePlan,
+    Delivery, DlqPlan, Edge, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry, SinkPlan,
+    SourcePlan,
 };
 use conveyor_model::predicate::Predicate;
 use conveyor_model::{Clock, Incarnation, NodeId, PipelineId};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use conveyor_api::removals::Removal;
+use conveyor_compile::migration;
 use conveyor_compile::start::{Admitted, Caller, Checked, Checks, Host};
 use conveyor_compile::targets::Targets;
-use conveyor_compile::migration;
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::facts::NodeFact;
@@ -71,16 +71,22 @@ impl Accepted {
             follows_a_run: state.newest_published().is_some(),
         };
         let mut warnings = Vec::new();
-        if !admitted.accept.reset && let Some((manifest, before)) = checks.checkpoint(state, old).await? {
+        if !admitted.accept.reset
+            && let Some((manifest, before)) = checks.checkpoint(state, old).await?
+        {
             // `apply` shows these as part of its diff.
             let diff = migration::diff(&node.store, registry, state, old, &admitted.plan).await?;
-            let changed = diff.states.iter().filter(|s| s.of == ObjectKind::Step && s.verdict != StateVerdict::Keep);
+            let changed =
+                diff.states.iter().filter(|s| s.of == ObjectKind::Step && s.verdict != StateVerdict::Keep);
             warnings.extend(changed.map(|s| format!("warning: {}: {}: {}", plan.pipeline, s.what, s.reason)));
-            effects.missing = Self::missing_outputs(&admitted.plan, node, &targets, &before, &manifest, state).await;
+            effects.missing =
+                Self::missing_outputs(&admitted.plan, node, &targets, &before, &manifest, state).await;
         }
         if state.committed.is_some() {
-            let found = checks.warnings(node.store_place(), state, old, &admitted.plan, admitted.accept).await?;
-            warnings.extend(found.iter().map(|one| format!("warning: {}\n  = help: {}", one.message, one.help)));
+            let found =
+                checks.warnings(node.store_place(), state, old, &admitted.plan, admitted.accept).await?;
+            warnings
+                .extend(found.iter().map(|one| format!("warning: {}\n  = help: {}", one.message, one.help)));
             warnings.extend(admitted.stale_targets.iter().map(|why| format!("warning: {why}")));
         }
         Ok(Self { checked, warnings, effects })
@@ -212,7 +218,8 @@ pub(super) async fn check_identities(
     let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
     let mut warnings = Vec::new();
     for compiled in &loaded.compiled {
-        warnings.extend(checks.check_identity(node.log.as_ref(), &loaded.objects, &compiled.plan, accept).await?);
+        warnings
+            .extend(checks.check_identity(node.log.as_ref(), &loaded.objects, &compiled.plan, accept).await?);
     }
     Ok(warnings)
 }

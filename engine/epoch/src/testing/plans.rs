@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use arrow_schema::SchemaRef;
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, EventTime, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan,
-    Retry, SinkPlan, SourcePlan,
+    Delivery, DlqPlan, Edge, EventTime, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry,
+    SinkPlan, SourcePlan,
 };
 use conveyor_model::predicate::Predicate;
 use conveyor_model::step::{Op, Step};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-
 /// A state updates the shared total only after changing by this many bytes.
 const STEP: u64 = 64 << 10;
 
@@ -27,10 +26,10 @@ impl MemoryBudget {
     pub fn new(memory_bytes: u64, folder: PathBuf) -> Self {
         let (states, used, spilled) = Default::default();
         Self(
- Arc::new(Pool { memory_bytes, folder, states, used, spilled }),
- #[cfg(test)]
- false,
-)
+            Arc::new(Pool { memory_bytes, folder, states, used, spilled }),
+            #[cfg(test)]
+            false,
+        )
     }
 
     /// The same budget, with which a join of whole inputs merges them. Releases up to format level 3 have stored such state.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use arrow::datatypes::SchemaRef;
 use conveyor_model::plan::{
-    Delivery, DlqPlan, Edge, EventTime, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan,
-    Retry, SinkPlan, SourcePlan, Wishes,
+    Delivery, DlqPlan, Edge, EventTime, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry,
+    SinkPlan, SourcePlan, Wishes,
 };
 use conveyor_model::predicate::Predicate;
 use conveyor_model::step::{Op, Step};

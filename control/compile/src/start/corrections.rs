@@ -12,12 +12,17 @@ use super::Warning;
 use crate::codes;
 
 /// The warning for a reset of the stored plan, whose store is at `store`.
-pub(super) async fn lost_by_reset(store: &StoreLocation, stored: &Plan, state: &PipelineState) -> Result<Option<Warning>> {
+pub(super) async fn lost_by_reset(
+    store: &StoreLocation,
+    stored: &Plan,
+    state: &PipelineState,
+) -> Result<Option<Warning>> {
     let reader = DeadLetterReader::open_existing(dlq::place(store, stored)?)?;
     let era = Era::new(&Life::from(state).id, state.forgotten.unwrap_or_default());
     let replayed = reader.replayed_corrections(&stored.pipeline, Some(&era)).await?;
     let rows: u64 = replayed.iter().map(|(_, rows)| rows).sum();
-    let name = |sql: &Option<String>| sql.as_ref().map_or("edits by hand".to_owned(), |sql| format!("`{sql}`"));
+    let name =
+        |sql: &Option<String>| sql.as_ref().map_or("edits by hand".to_owned(), |sql| format!("`{sql}`"));
     let names: BTreeSet<String> = replayed.iter().map(|(note, _)| name(&note.sql)).collect();
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     Ok((rows > 0).then(|| Warning {

@@ -79,7 +79,12 @@ fn has_run(state: &PipelineState) -> bool {
 }
 
 /// Whether an earlier reset has yet to finish, or has kept rows whose input is gone.
-async fn has_open_reset(id: &PipelineId, state: &PipelineState, last: Option<&Manifest>, store: &Store) -> Result<bool> {
+async fn has_open_reset(
+    id: &PipelineId,
+    state: &PipelineState,
+    last: Option<&Manifest>,
+    store: &Store,
+) -> Result<bool> {
     if state.forgotten.is_none() {
         return Ok(false);
     }

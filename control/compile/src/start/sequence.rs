@@ -28,7 +28,12 @@ pub trait Host: Sync {
     async fn close_files(&self, stored: &Plan, next: &Admitted, state: &PipelineState) -> Result<bool>;
 
     /// Stops a running pipeline whose rows a reset would lose, and returns its state after that.
-    async fn stop_for_reset(&self, stored: &Plan, state: PipelineState, accept: Accept) -> Result<PipelineState>;
+    async fn stop_for_reset(
+        &self,
+        stored: &Plan,
+        state: PipelineState,
+        accept: Accept,
+    ) -> Result<PipelineState>;
 }
 
 /// A plan that has passed the checks.
@@ -67,7 +72,12 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// If another log owns its store, or its plan is damaged and needed.
-    pub async fn current(&self, log: &dyn Log, new: &Plan, accept: Accept) -> Result<(PipelineState, Option<Plan>)> {
+    pub async fn current(
+        &self,
+        log: &dyn Log,
+        new: &Plan,
+        accept: Accept,
+    ) -> Result<(PipelineState, Option<Plan>)> {
         let mut retries = 0..RETRIES;
         let state = loop {
             let state = log.read(&new.pipeline).await?.unwrap_or_default();
@@ -85,7 +95,13 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// Those of [`Checks::admit`] and of the host.
-    pub async fn check_start(&self, host: &dyn Host, plan: &Plan, accept: Accept, mut may_close_files: bool) -> Result<Checked> {
+    pub async fn check_start(
+        &self,
+        host: &dyn Host,
+        plan: &Plan,
+        accept: Accept,
+        mut may_close_files: bool,
+    ) -> Result<Checked> {
         // Only under a server can the pipeline be running.
         let mut retries = 0..if self.caller == Caller::Server { RETRIES } else { 0 };
         loop {
@@ -115,7 +131,13 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// `rows-again` and `default-changed`, or those of the log and the store.
-    pub async fn check_identity(&self, log: &dyn Log, objects: &Objects, plan: &Plan, accept: Accept) -> Result<Vec<Diagnostic>> {
+    pub async fn check_identity(
+        &self,
+        log: &dyn Log,
+        objects: &Objects,
+        plan: &Plan,
+        accept: Accept,
+    ) -> Result<Vec<Diagnostic>> {
         let known = (log, self.store);
         // Such a reset is expected to double nothing, but it would not replace the rows of an earlier name.
         let replaces = is_rebuild(plan) || plan.facts.reset_replaces;
@@ -124,7 +146,8 @@ impl Checks<'_> {
         } else {
             renamed::check(&self.targets, known, objects, plan).await?
         };
-        instances::record(known, self.targets.registry, (objects, plan), accept.state_loss || accept.reset).await?;
+        instances::record(known, self.targets.registry, (objects, plan), accept.state_loss || accept.reset)
+            .await?;
         Ok(warnings)
     }
 
@@ -169,7 +192,11 @@ impl Checks<'_> {
 }
 
 /// The committed epoch that determines what a new plan inherits: none, or one from an earlier version. Later epochs do not affect that.
-fn expected_epoch(state: &PipelineState, checkpoint_version: Result<Option<u64>>, admitted: &Admitted) -> Result<Option<Epoch>> {
+fn expected_epoch(
+    state: &PipelineState,
+    checkpoint_version: Result<Option<u64>>,
+    admitted: &Admitted,
+) -> Result<Option<Epoch>> {
     if admitted.has_limited_reset() {
         return Ok(Some(state.committed.as_ref().map_or(Epoch(0), |last| last.epoch)));
     }

@@ -106,8 +106,8 @@ impl SchemaFact<(SqlDialect, Option<String>)> {
 
 /// A schema of rows of this plan with [`SchemaFact::DIALECT`], so that conditions on them follow the plan's rules.
 pub fn with_dialect(schema: &SchemaRef, plan: &Plan) -> SchemaRef {
-    let (mut schema, facts) = (schema.clone(), plan.facts);
-    SchemaFact::DIALECT.set(Arc::make_mut(&mut schema), &(facts.dialect, facts.zone));
+    let mut schema = schema.clone();
+    SchemaFact::DIALECT.set(Arc::make_mut(&mut schema), &(plan.facts.dialect, plan.facts.zone.clone()));
     schema
 }
 

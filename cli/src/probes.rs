@@ -48,7 +48,7 @@ pub async fn try_all(loaded: &Loaded, registry: &Registry) -> Vec<Tried> {
         let lookups = found.lookups.into_iter().map(move |(connector, request)| {
             let name = request.name.to_string();
             let there = registry.lookups.get(connector.as_str()).cloned();
-            let work = async move { Some(there?.probe(&request).await) };
+            let work = async move { Some(there?.test_connection(&request).await) };
             one(plan, "lookup", name, connector, Box::pin(work))
         });
         sources.chain(lookups).chain(sinks(plan, registry)).collect::<Vec<_>>()
@@ -62,8 +62,8 @@ async fn probe_source(
     request: &DiscoverRequest,
     all: &[DiscoverRequest],
 ) -> Result<Probe> {
-    let probe = connector.probe(request).await?;
-    if let Some(replica) = connector.replica().filter(|_| all.len() > 1) {
+    let probe = connector.test_connection(request).await?;
+    if let Some(replica) = connector.replica_support().filter(|_| all.len() > 1) {
         replica
             .check_capacity(&request.config, &Vec::from_iter(all.iter().map(|of| (&*of.name, &of.config))))
             .await?;
@@ -74,7 +74,9 @@ async fn probe_source(
 /// Warns of the sinks whose existing targets cannot give their guarantee. A plan needs no target, so errors are left to the connection test.
 pub(crate) async fn warn_of_guarantees(plan: &Plan, registry: &Registry) {
     for (connector, request) in sink_requests(plan) {
-        let Some(sink) = registry.sinks.get(connector).and_then(|sink| sink.replica()) else { continue };
+        let Some(sink) = registry.sinks.get(connector).and_then(|sink| sink.replica_support()) else {
+            continue;
+        };
         if let Ok(Ok(Some(guarantee))) =
             tokio::time::timeout(WITHIN / 3, sink.weaker_guarantee(&request)).await
         {
@@ -107,7 +109,7 @@ pub(crate) fn sink_requests(plan: &Plan) -> impl Iterator<Item = (&str, SinkRequ
 fn sinks<'a>(plan: &'a Plan, registry: &'a Registry) -> impl Iterator<Item = BoxFuture<'a, Tried>> {
     sink_requests(plan).map(move |(connector, request)| {
         let (name, there) = (request.name.to_string(), registry.sinks.get(connector).cloned());
-        let work = async move { Some(there?.probe(&request).await) };
+        let work = async move { Some(there?.test_connection(&request).await) };
         one(plan, "sink", name, connector.to_owned(), Box::pin(work))
     })
 }

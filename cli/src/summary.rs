@@ -135,7 +135,7 @@ pub(crate) fn open_windows(steps: &[StepWindows], last: &str) -> Vec<String> {
 pub fn destinations(plan: &Plan, registry: &Registry) -> String {
     let line = |node: &Node| {
         let NodeOutput::Sink(sink) = &node.output else { return None };
-        let place = registry.sinks.get(sink.connector.as_str())?.destination(&sink.config)?;
+        let place = registry.sinks.get(sink.connector.as_str())?.target_info(&sink.config).description?;
         Some(format!("\n  {} writes to {place}", node.name))
     };
     plan.nodes.iter().filter(|_| !is_script(plan)).filter_map(line).collect()

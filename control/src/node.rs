@@ -342,10 +342,9 @@ fn letter_id(operator: &str, row: &RowRef) -> LetterId {
 /// Whether a pipeline's output records its column types.
 fn writes_types(plan: &Plan, registry: &Registry) -> bool {
     plan.nodes.iter().any(|node| match &node.output {
-        NodeOutput::Sink(sink) => registry
-            .sinks
-            .get(&*sink.connector)
-            .is_some_and(|connector| connector.writes_types(&sink.config, &node.schema, plan.mode)),
+        NodeOutput::Sink(sink) => registry.sinks.get(&*sink.connector).is_some_and(|connector| {
+            connector.output_info(&sink.config, &node.schema, plan.mode).stores_types
+        }),
         NodeOutput::Edges => false,
     })
 }

@@ -188,8 +188,10 @@ impl RecordCorrector {
             )? {
                 Some(Content::Row(row)) => Some(row),
                 Some(Content::Record(bytes)) => {
-                    let read =
-                        self.connector.rereader(&self.context, &rejected.row.split)?.reread(&bytes.into())?;
+                    let read = self
+                        .connector
+                        .replay_decoder(&self.context, &rejected.row.split)?
+                        .reread(&bytes.into())?;
                     (read.rows.num_rows() == 1 && read.rejected.is_empty()).then_some(read.rows)
                 }
                 _ => None,

@@ -157,7 +157,9 @@ pub(crate) fn context(
     let copied = conveyor_model::replica::copied_source(plan, node);
     let mut sources = plan.sources().map(|(_, source)| source);
     let source = copied.or(sources.next().filter(|_| sources.next().is_none()));
-    if let Some((replica, source)) = connector(registry, sink).ok().and_then(|of| of.replica()).zip(source) {
+    if let Some((replica, source)) =
+        connector(registry, sink).ok().and_then(|of| of.replica_support()).zip(source)
+    {
         replica.add_source(&mut config, source, copied.is_some());
     }
     SinkContext {

@@ -101,7 +101,8 @@ pub(crate) fn result_epoch(plan: &Plan, node: &str, checkpoint: &Manifest) -> Op
 /// Frees what the sources of the previous plan no longer need, such as a replication slot, or warns of it.
 pub(crate) async fn release_sources(before: &Plan, now: &Plan, registry: &Registry) {
     for (_, source) in before.sources() {
-        let Some(replica) = registry.sources.get(source.connector.as_str()).and_then(|of| of.replica())
+        let Some(replica) =
+            registry.sources.get(source.connector.as_str()).and_then(|of| of.replica_support())
         else {
             continue;
         };

@@ -116,7 +116,7 @@ pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Opti
         NodeOutput::Sink(sink)
             if applies_changes(node, registry) && reaches(plan, from, |other| other.id == node.id) =>
         {
-            Some(registry.sinks.get(sink.connector.as_str())?.keeps_together(&sink.config))
+            Some(registry.sinks.get(sink.connector.as_str())?.target_info(&sink.config).key_columns)
         }
         _ => None,
     }));
@@ -133,7 +133,7 @@ pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Opti
 pub(crate) fn applies_rows_by_key(plan: &Plan, node: &Node, registry: &Registry) -> bool {
     let has_key = node.sink().is_some_and(|sink| {
         let connector = registry.sinks.get(sink.connector.as_str());
-        connector.is_some_and(|connector| !connector.keeps_together(&sink.config).is_empty())
+        connector.is_some_and(|connector| !connector.target_info(&sink.config).key_columns.is_empty())
     });
     has_key
         || applies_changes(node, registry)
@@ -149,7 +149,7 @@ pub(crate) fn migration(plan: &Plan, from: NodeId, registry: &Registry) -> Migra
     });
     let needs = sinks.map(|(node, sink)| {
         copied_source(plan, node)?;
-        Some(registry.sinks.get(sink.connector.as_str())?.replica()?.migration(&sink.config))
+        Some(registry.sinks.get(sink.connector.as_str())?.replica_support()?.migration(&sink.config))
     });
     needs.reduce(|one, other| one.filter(|_| one == other)).flatten().unwrap_or_default()
 }

@@ -76,7 +76,8 @@ impl Required {
         let connector = registry.sources.get(source.connector.as_str())?;
         let is_known = mode == Mode::Job || source.omitted.is_complete();
         // A change that is replayed later has lost its place in the order.
-        let has_changes = connector.replica().is_some_and(|replica| replica.reads_changes(&source.config));
+        let has_changes =
+            connector.replica_support().is_some_and(|replica| replica.reads_changes(&source.config));
         (is_known && connector.must_keep_unplanned(&source.config)).then(|| Self {
             except: source.omitted.clone(),
             rejects: mode == Mode::Streaming && !has_changes,

@@ -37,8 +37,8 @@ impl PortClaim {
         let NodeInput::Source(source) = &node.input else { return None };
         let connector = registry.sources.get(source.connector.as_str())?;
         Some(Self {
-            address: connector.listens_on(&source.config)?,
-            share: connector.shares_port(&source.config),
+            address: connector.listen_address(&source.config)?,
+            share: connector.port_share(&source.config),
             pipeline: pipeline.clone(),
             source: source.name.clone(),
             connector: source.connector.clone(),

@@ -28,7 +28,7 @@ pub struct LookupRequest {
 #[async_trait]
 pub trait KeyedTable: Send + Sync {
     /// Returns the rows whose key columns equal a row of `keys`. `keys` holds distinct keys in the columns
-    /// passed to [`LookupConnector::keyed`], with the table's own types. Keys without a match are omitted.
+    /// passed to [`LookupConnector::open_keyed`], with the table's own types. Keys without a match are omitted.
     /// The engine caches results for the manifest's `refresh` interval and retries on `Unavailable`.
     ///
     /// # Errors
@@ -102,7 +102,7 @@ pub trait LookupConnector: Send + Sync {
     ///
     /// # Errors
     /// As for `discover`.
-    async fn discover_with_warnings(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
+    async fn examine(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
         Ok((self.discover(request).await?, Vec::new()))
     }
 
@@ -117,7 +117,11 @@ pub trait LookupConnector: Send + Sync {
     ///
     /// # Errors
     /// If the table is unreachable.
-    async fn keyed(&self, _request: &LookupRequest, _keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
+    async fn open_keyed(
+        &self,
+        _request: &LookupRequest,
+        _keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
         Ok(None)
     }
 
@@ -130,7 +134,7 @@ pub trait LookupConnector: Send + Sync {
     ///
     /// # Errors
     /// As for `discover`; the error should say what is missing and how to fix it.
-    async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
+    async fn test_connection(&self, request: &LookupRequest) -> Result<Probe> {
         let columns = self.discover(request).await?.fields().len();
         Ok(Probe::of([format!("{columns} columns")]))
     }

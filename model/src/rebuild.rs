@@ -49,7 +49,7 @@ pub enum Support {
 impl Support {
     /// That of a planned sink.
     pub fn of(sink: &SinkPlan, registry: &Registry) -> Self {
-        registry.sinks.get(sink.connector.as_str()).map_or(Self::Never, |of| of.rebuild_support(&sink.config))
+        registry.sinks.get(sink.connector.as_str()).map_or(Self::Never, |of| of.rebuilds(&sink.config))
     }
 
     /// Whether the sink can replace stored rows.

@@ -121,7 +121,7 @@ pub trait ReplicaSink: Send + Sync {
     /// `is_copy` says whether that is a [`copied_source`].
     fn add_source(&self, _config: &mut Value, _source: &SourcePlan, _is_copy: bool) {}
 
-    /// Columns that replace those of [`keeps_together`](crate::sink::SinkConnector::keeps_together) for such rows.
+    /// Columns that replace those of [`key_columns`](crate::sink::TargetInfo::key_columns) for such rows.
     fn ordered_by(&self, _config: &Value, _schema: &Schema) -> Option<Vec<String>> {
         None
     }
@@ -183,14 +183,15 @@ pub trait ReplicaSink: Send + Sync {
 /// Whether a node is a sink that applies changes to a table.
 pub fn applies_changes(node: &Node, registry: &Registry) -> bool {
     let NodeOutput::Sink(sink) = &node.output else { return false };
-    let replica = registry.sinks.get(sink.connector.as_str()).and_then(|connector| connector.replica());
+    let replica =
+        registry.sinks.get(sink.connector.as_str()).and_then(|connector| connector.replica_support());
     replica.is_some_and(|replica| replica.keeps_unchanged_values(&sink.config))
 }
 
 /// Whether a sink can update and delete the rows of a result that it has written under an earlier plan.
 pub fn continues_result(before: &Plan, sink: &SinkPlan, registry: &Registry) -> bool {
     let key_form = |sink: &SinkPlan| {
-        Some(registry.sinks.get(sink.connector.as_str())?.replica()?.key_form(&sink.config))
+        Some(registry.sinks.get(sink.connector.as_str())?.replica_support()?.key_form(&sink.config))
     };
     before.sinks().any(|(old, was)| {
         was.name == sink.name

@@ -338,7 +338,7 @@ pub fn write_mode(plan: &Plan, node: &Node, registry: &Registry) -> Option<Write
     let NodeOutput::Sink(sink) = &node.output else { return None };
     let connector = registry.sinks.get(sink.connector.as_str()).filter(|sink| !sink.takes_stdout())?;
     // A key of a topic or an API may only order rows. It identifies them if it has the key of their groups.
-    let key = connector.keeps_together(&sink.config);
+    let key = connector.target_info(&sink.config).key_columns;
     let identifies = |edge: &Edge| {
         let step = plan.node(edge.from).steps.first().filter(|step| step.op.keyword() == Aggregate::KEYWORD);
         step.and_then(Step::grouping).is_some_and(|groups| {

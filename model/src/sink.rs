@@ -2,6 +2,7 @@
 
 mod abilities;
 mod committer;
+mod info;
 mod staging;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ pub use self::abilities::{
     CommitterAbilities, Countable, Holdings, Rebuildable, Resettable, ResultTarget, Revertible,
 };
 pub use self::committer::Committer;
+pub use self::info::{OutputInfo, TargetInfo};
 pub use self::staging::{NoStaging, Staging};
 use crate::connector::{ConnectorSpec, Descriptor, Probe, released, wrapped};
 use crate::dead_letter::RowError;
@@ -157,7 +159,7 @@ pub trait SinkConnector: Send + Sync {
     }
 
     /// Its support for copies, if it has any.
-    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSink> {
+    fn replica_support(&self) -> Option<&dyn crate::replica::ReplicaSink> {
         None
     }
 
@@ -191,7 +193,7 @@ pub trait SinkConnector: Send + Sync {
     }
 
     /// The checkpoint interval below which `plan` warns of a stream, because each commit burdens the target.
-    fn least_interval(&self) -> Option<std::time::Duration> {
+    fn shortest_interval(&self) -> Option<std::time::Duration> {
         None
     }
 
@@ -204,10 +206,10 @@ pub trait SinkConnector: Send + Sync {
     ///
     /// # Errors
     /// `BadInput`, for example a column type that the format cannot hold or a `partitionBy` column that does not exist.
-    fn check(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
+    fn check_schema(&self, config: &serde_json::Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
 
     /// The setting with which the destination of a row is chosen by a column. `plan` warns about `{column}` in any other.
-    fn routing_setting(&self) -> Option<&'static str> {
+    fn routes_by(&self) -> Option<&'static str> {
         None
     }
 
@@ -216,16 +218,19 @@ pub trait SinkConnector: Send + Sync {
         &[]
     }
 
-    /// Likely mistakes in settings that passed [`SinkConnector::check`], each with a suggested fix.
+    /// Likely mistakes in settings that passed [`SinkConnector::check_schema`], each with a suggested fix.
     fn likely_mistakes(&self, _config: &serde_json::Value, _schema: &SchemaRef) -> Vec<String> {
         Vec::new()
     }
 
-    /// The target's key columns. Rows with equal keys go to one subtask in source order, so that an older
-    /// change cannot overtake a newer one. Empty by default. Only called with settings that passed
-    /// [`SinkConnector::check`].
-    fn keeps_together(&self, _config: &serde_json::Value) -> Vec<String> {
-        Vec::new()
+    /// What the settings say about the destination. Only called with settings that passed [`SinkConnector::check_schema`].
+    fn target_info(&self, _config: &serde_json::Value) -> TargetInfo {
+        TargetInfo::default()
+    }
+
+    /// What it makes of rows with this schema. Only called with settings that passed [`SinkConnector::check_schema`].
+    fn output_info(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
+        OutputInfo::default()
     }
 
     /// What it does with the rows of a job's earlier runs.
@@ -244,7 +249,7 @@ pub trait SinkConnector: Send + Sync {
     }
 
     /// How it takes part in a [rebuild](crate::rebuild).
-    fn rebuild_support(&self, _config: &serde_json::Value) -> Support {
+    fn rebuilds(&self, _config: &serde_json::Value) -> Support {
         Support::Never
     }
 
@@ -257,57 +262,15 @@ pub trait SinkConnector: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Whether a single subtask must receive all rows, in the order in which each source subtask read them,
-    /// because the effect of a row depends on rows with other keys.
-    fn is_serial(&self, _config: &serde_json::Value) -> bool {
-        false
-    }
-
-    /// Its output, to detect overlap with other sinks and sources. Only called with settings that passed
-    /// [`SinkConnector::check`].
-    fn product(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Option<Product> {
-        None
-    }
-
     /// The local folder that it writes to, if any. In a cluster, all sidecars that run the sink must share it, which
     /// they check with the file `_conveyor/folder-id` in it.
     fn local_folder(&self, _config: &serde_json::Value) -> Option<String> {
         None
     }
 
-    /// A fingerprint of partial output that is only assembled when a job ends. After an edit, parts with a
-    /// different fingerprint are not combined with later ones. `None` if the sink leaves no partial output.
-    /// Only called with settings that passed [`SinkConnector::check`].
-    fn unfinished(
-        &self,
-        _config: &serde_json::Value,
-        _schema: &SchemaRef,
-        _mode: Mode,
-    ) -> Option<serde_json::Value> {
-        None
-    }
-
-    /// Where users find an unfinished job's partial output, as a continuation of "rows committed so far stay
-    /// in the old target, ". `None` if committed rows are always in their final location.
-    fn unfinished_place(&self, _config: &serde_json::Value, _mode: Mode) -> Option<&'static str> {
-        None
-    }
-
-    /// The target's identity, regardless of how it is accessed: for example server and table, but no
-    /// password. Rows committed for one target are never published to another. Defaults to `path` or, without
-    /// one, to all settings except secrets.
-    fn target(&self, config: &serde_json::Value) -> serde_json::Value {
-        released::target(config)
-    }
-
-    /// Whether two results of [`SinkConnector::target`] name the same target. By default they must be equal.
+    /// Whether two values of [`TargetInfo::identity`] name the same target. By default they must be equal.
     fn same_target(&self, one: &serde_json::Value, other: &serde_json::Value) -> bool {
         one == other
-    }
-
-    /// A short description of the destination for users, without secrets.
-    fn destination(&self, _config: &serde_json::Value) -> Option<String> {
-        None
     }
 
     /// The pipelines, each with the name of its sink, that have a ledger at this target. Used to warn of a renamed pipeline, also when
@@ -322,21 +285,6 @@ pub trait SinkConnector: Send + Sync {
         true
     }
 
-    /// Adjusts the settings so that replayed dead letters are appended to the same target.
-    fn for_replay(&self, config: serde_json::Value) -> serde_json::Value {
-        config
-    }
-
-    /// Whether the target records column types. If so, a column keeps its type from run to run.
-    fn writes_types(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> bool {
-        false
-    }
-
-    /// Estimates the memory that a subtask buffers, excluding rows in flight to it.
-    fn memory_estimate(&self, _config: &serde_json::Value) -> Held {
-        Held::default()
-    }
-
     /// As [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
     fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
         self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting).collect()
@@ -347,7 +295,7 @@ pub trait SinkConnector: Send + Sync {
     ///
     /// # Errors
     /// Should say what is missing (the address, a permission, a version) and how to fix it.
-    async fn probe(&self, _request: &SinkRequest) -> Result<Probe> {
+    async fn test_connection(&self, _request: &SinkRequest) -> Result<Probe> {
         Ok(Probe::default())
     }
 
@@ -356,7 +304,7 @@ pub trait SinkConnector: Send + Sync {
     ///
     /// # Errors
     /// If a system cannot be reached, or a permission is missing.
-    async fn cut_over(
+    async fn prepare_cutover(
         &self,
         _request: &SinkRequest,
         _sources: &[(String, serde_json::Value)],
@@ -382,6 +330,26 @@ pub trait SinkConnector: Send + Sync {
         _staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
         Err(not_opened(self.spec(), &context))
+    }
+}
+
+impl dyn SinkConnector + '_ {
+    /// The [identity](TargetInfo::identity) of the destination, or the one that its settings imply.
+    pub fn target(&self, config: &serde_json::Value) -> serde_json::Value {
+        self.target_info(config).identity.unwrap_or_else(|| released::target(config))
+    }
+
+    /// Adjusts the settings so that replayed dead letters are appended to the same target.
+    pub fn for_replay(&self, mut config: serde_json::Value) -> serde_json::Value {
+        for (setting, value) in self.target_info(&config).replay_overrides {
+            config[setting] = value;
+        }
+        config
+    }
+
+    /// [`TargetInfo::parts_location`], which only a job has.
+    pub fn unfinished_place(&self, config: &serde_json::Value, mode: Mode) -> Option<&'static str> {
+        self.target_info(config).parts_location.filter(|_| mode == Mode::Job)
     }
 }
 

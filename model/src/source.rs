@@ -3,6 +3,7 @@
 mod backlog;
 mod connector;
 mod earlier;
+mod info;
 mod listing;
 mod moved;
 mod records;
@@ -19,6 +20,7 @@ use async_trait::async_trait;
 pub use self::backlog::{Backlog, BacklogGauge};
 pub use self::connector::SourceConnector;
 pub use self::earlier::{CANNOT_REWIND, EarlierInput, SourceCheckpoint};
+pub use self::info::{InputInfo, SourceCapabilities};
 pub use self::listing::InputListing;
 pub use self::moved::MovedSplit;
 pub use self::records::{RecordChange, SavedRecords};

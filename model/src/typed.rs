@@ -10,5 +10,7 @@ mod source;
 mod tests;
 
 pub use self::lookup::TypedLookup;
-pub use self::sink::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-pub use self::source::{InputInfo, SourceCapabilities, TypedSource};
+pub use self::sink::{SinkCapabilities, TypedSink};
+pub use self::source::TypedSource;
+pub use crate::sink::{OutputInfo, TargetInfo};
+pub use crate::source::{InputInfo, SourceCapabilities};

@@ -128,7 +128,7 @@ impl PlanDiff {
         let form = |plan: &Plan, name: &str| {
             let (node, sink) = sinks(plan).remove(name)?;
             let connector = registry.sinks.get(sink.connector.as_str())?;
-            connector.unfinished(&sink.config, &node.schema, plan.mode)
+            connector.output_info(&sink.config, &node.schema, plan.mode).parts_layout
         };
         let kept = |s: &&mut StateChange| matches!(s.verdict, StateVerdict::Keep | StateVerdict::Migrate);
         for state in self.states.iter_mut().filter(|s| s.of == ObjectKind::Sink).filter(kept) {
@@ -457,7 +457,7 @@ fn positions(before: &SourcePlan, after: Option<&SourcePlan>, registry: &Registr
     }
     let survival = match registry.sources.get(before.connector.as_str()) {
         _ if after.config == before.config => Survival::Whole,
-        Some(connector) => connector.positions_after(&before.config, &after.config),
+        Some(connector) => connector.positions_after_edit(&before.config, &after.config),
         None => Survival::Lost(format!(
             "this process has no connector {} that could resume from them",
             before.connector

@@ -82,7 +82,7 @@ pub(crate) fn explain(
         NodeOutput::Sink(sink) => registry
             .sinks
             .get(sink.connector.as_str())
-            .is_some_and(|of| !of.keeps_together(&sink.config).is_empty()),
+            .is_some_and(|of| !of.target_info(&sink.config).key_columns.is_empty()),
         NodeOutput::Edges => false,
     };
     let sink = plan.nodes.iter().filter(|node| roles.get(node.id).grouped[0]).find(has_key)?;

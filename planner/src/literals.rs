@@ -63,7 +63,7 @@ pub(crate) fn check_placeholders(
     rows: &Schema,
     diags: &mut Diagnostics,
 ) {
-    let routing = connector.routing_setting();
+    let routing = connector.routes_by();
     for (setting, value) in sink.config.as_object().into_iter().flatten() {
         if connector.template_settings().contains(&setting.as_str()) {
             continue;

@@ -189,7 +189,7 @@ impl Objects {
             let mut config = connector.config.clone();
             if let Some(registered) = self.shared.registry.sources.get(connector.name.as_str()) {
                 registered.descriptor().apply_edition(graph.settings.edition, graph.mode, &mut config);
-                if let Some(replica) = registered.replica().filter(|_| !s.queried.is_empty()) {
+                if let Some(replica) = registered.replica_support().filter(|_| !s.queried.is_empty()) {
                     replica.offer_all_tables(&mut config);
                 }
             }

@@ -28,7 +28,8 @@ impl Outline {
         all.conditions.extend(plan.edges.iter().filter_map(|edge| edge.when.clone()));
         for node in &plan.nodes {
             if let NodeInput::Source(source) = &node.input {
-                let connector = registry.sources.get(source.connector.as_str()).filter(|c| !c.takes_stdin());
+                let connector =
+                    registry.sources.get(source.connector.as_str()).filter(|c| !c.capabilities().reads_stdin);
                 let place =
                     connector.map(|connector| normalized(&connector.place(&source.config).to_string()));
                 all.inputs.extend(place.map(|place| format!("{} {place}", source.connector)));

@@ -38,8 +38,8 @@ pub fn keep_order(
     request: &DiscoverRequest,
     found: &mut Examined,
 ) {
-    if let Some(before) =
-        same_source(plan, connector, request).filter(|_| connector.reads_by_name(&found.config))
+    if let Some(before) = same_source(plan, connector, request)
+        .filter(|_| connector.input(&found.config).matches_columns_by_name)
     {
         let now = &found.discovered.schema;
         let fields = in_order(now.fields(), before.full_schema.fields());
@@ -81,7 +81,7 @@ fn same_source<'a>(
     connector: &dyn SourceConnector,
     request: &DiscoverRequest,
 ) -> Option<&'a SourcePlan> {
-    if connector.states_columns() {
+    if connector.capabilities().schema_from_catalog {
         return None;
     }
     let sources = plan.sources().map(|(_, source)| source);

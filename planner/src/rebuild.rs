@@ -46,11 +46,7 @@ fn sinks<'g>(
     let own = graph.sinks.iter().filter(|sink| !graph.frame_sinks.contains(&sink.def.name.value));
     own.filter_map(|sink| {
         let connector = sink.def.connector.as_ref()?;
-        Some((
-            &sink.def,
-            connector,
-            registry.sinks.get(connector.name.as_str())?.rebuild_support(&connector.config),
-        ))
+        Some((&sink.def, connector, registry.sinks.get(connector.name.as_str())?.rebuilds(&connector.config)))
     })
 }
 
@@ -63,8 +59,8 @@ fn reads_increments(source: &ConnectorDef, registry: &Registry) -> bool {
 
 fn can_read_again(source: &ConnectorDef, registry: &Registry) -> bool {
     registry.sources.get(source.name.as_str()).is_some_and(|connector| {
-        connector.can_read_again(&source.config)
-            && !connector.replica().is_some_and(|of| of.reads_changes(&source.config))
+        connector.is_rereadable(&source.config)
+            && !connector.replica_support().is_some_and(|of| of.reads_changes(&source.config))
     })
 }
 
@@ -204,7 +200,7 @@ pub(crate) fn next_run(plan: &Plan, registry: &Registry) -> Option<String> {
         };
         Some(format!(
             "{verb} {}",
-            connector.destination(&sink.config).unwrap_or_else(|| format!("`{}`", sink.name))
+            connector.target_info(&sink.config).description.unwrap_or_else(|| format!("`{}`", sink.name))
         ))
     });
     let reads =
@@ -270,7 +266,7 @@ fn writes_typed_table(plan: &Plan, registry: &Registry) -> bool {
     plan.sinks().any(|(node, sink)| {
         registry.sinks.get(sink.connector.as_str()).is_some_and(|connector| {
             connector.descriptor().abilities.files.is_none()
-                && connector.writes_types(&sink.config, &node.schema, plan.mode)
+                && connector.output_info(&sink.config, &node.schema, plan.mode).stores_types
         })
     })
 }

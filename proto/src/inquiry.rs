@@ -21,7 +21,7 @@ pub enum Request {
     Source(#[serde(serialize_with = "write_discovery", deserialize_with = "read_discovery")] DiscoverRequest),
     /// `describe`; the answer is a `Described`.
     Transform(TransformRequest),
-    /// `discover_with_warnings`; the answer is the schema and the warnings.
+    /// `examine`; the answer is the schema and the warnings.
     Lookup(#[serde(with = "LookupRequestForm")] LookupRequest),
     /// `describe`; the answer is the planned settings.
     Sink(#[serde(with = "SinkRequestForm")] SinkRequest),

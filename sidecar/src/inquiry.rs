@@ -94,7 +94,7 @@ async fn ask(registry: &Registry, policy: ServicePolicy, inquiry: &v1::Inquiry) 
         }
         Request::Lookup(request) => {
             let lookup = policy.permit(name, registry.lookups.get(name), |c| c.service(&request.config))?;
-            serde_json::to_vec(&lookup.discover_with_warnings(&request).await?)
+            serde_json::to_vec(&lookup.examine(&request).await?)
         }
         Request::Sink(request) => {
             let sink = policy.permit(name, registry.sinks.get(name), |c| c.service(&request.config))?;

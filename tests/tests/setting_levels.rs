@@ -174,8 +174,8 @@ impl SinkConnector for Wrapper {
         self.0.delivery(config)
     }
 
-    fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {
-        self.0.check(config, schema, mode)
+    fn check_schema(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {
+        self.0.check_schema(config, schema, mode)
     }
 }
 

@@ -154,7 +154,7 @@ impl SinkConnector for Memory {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
+    fn check_schema(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
         Ok(())
     }
 
@@ -246,7 +246,7 @@ impl SinkConnector for Database {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
+    fn check_schema(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
         Ok(())
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn run(files: &Files, args: &CutoverArgs, registry: &Registry) 
                 let message = format!("this process has no sink connector {connector}");
                 Error::bad_input(codes::CONNECTOR_MISSING, message)
             })?;
-            let done = sink.cut_over(&request, &sources).await;
+            let done = sink.prepare_cutover(&request, &sources).await;
             let done = done.map_err(|error| error.at(&*request.name).in_pipeline(&plan.pipeline))?;
             let note = if done.is_empty() { ": nothing to do" } else { "" };
             output::line(&format!("{}, sink {}{note}", plan.pipeline, request.name))?;

@@ -212,7 +212,7 @@ async fn serve_clients(args: &RunArgs, all: &[Compiled]) -> Result<Option<Client
 fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Result<()> {
     let nodes = || all.iter().flat_map(|c| c.plan.nodes.iter().map(|n| (&c.plan.pipeline, n)));
     let reader = nodes().find_map(|(id, node)| match &node.input {
-        NodeInput::Source(s) if registry.sources.get(s.connector.as_str())?.takes_stdin() => {
+        NodeInput::Source(s) if registry.sources.get(s.connector.as_str())?.capabilities().reads_stdin => {
             Some((id, &s.name))
         }
         _ => None,

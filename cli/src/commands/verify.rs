@@ -79,9 +79,9 @@ pub(super) async fn replicas<'a>(
         let nodes = plan.nodes.iter().filter(|node| matches!(node.output, NodeOutput::Sink(_)));
         for (node, (connector, request)) in nodes.zip(probes::sink_requests(plan)) {
             let source = copied_source(plan, node).and_then(|source| {
-                Some((registry.sources.get(source.connector.as_str())?.replica()?, source))
+                Some((registry.sources.get(source.connector.as_str())?.replica_support()?, source))
             });
-            let sink = registry.sinks.get(connector).and_then(|sink| sink.replica());
+            let sink = registry.sinks.get(connector).and_then(|sink| sink.replica_support());
             if let Some((source, sink)) = source.zip(sink)
                 && let Some(originals) = source.0.tables(&source.1.config).await?
                 && let Some(copies) =
@@ -125,7 +125,8 @@ async fn result<'a>(
     };
     let sources = Vec::from_iter(query.iter().flat_map(|query| &query.sources).filter_map(planned));
     if let Some((query, (_, source))) = query.zip(sources.first())
-        && let Some(connector) = registry.sources.get(source.connector.as_str()).and_then(|of| of.replica())
+        && let Some(connector) =
+            registry.sources.get(source.connector.as_str()).and_then(|of| of.replica_support())
         && let Some(ours) = sink.result(request).await?
         && let Some(theirs) = connector.answer(&sources, &query.sql, (ours.table(), &request.schema)).await?
     {

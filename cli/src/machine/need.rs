@@ -32,7 +32,7 @@ fn held(output: &NodeOutput, registry: &Registry) -> Held {
     registry
         .sinks
         .get(sink.connector.as_str())
-        .map(|connector| connector.memory_estimate(&sink.config))
+        .map(|connector| connector.target_info(&sink.config).memory_estimate)
         .unwrap_or_default()
 }
 

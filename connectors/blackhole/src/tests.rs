@@ -16,7 +16,7 @@ async fn a_black_hole_conforms() {
     for config in [json!({}), json!({"bytesPerSecond": 1 << 30})] {
         check_sink(&SinkCase::blind(sink.clone(), config, Mode::Streaming, batches())).await;
     }
-    assert!(sink.check(&json!({"bytesPerSecond": "fast"}), &rows(0, 1).schema(), Mode::Job).is_err());
+    assert!(sink.check_schema(&json!({"bytesPerSecond": "fast"}), &rows(0, 1).schema(), Mode::Job).is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -101,7 +101,7 @@ impl TypedSink for TableSink {
         true
     }
 
-    fn first_commit_rows(&self) -> u64 {
+    fn first_epoch_rows(&self) -> u64 {
         500_000
     }
 
@@ -133,7 +133,7 @@ impl TypedSink for TableSink {
         }
     }
 
-    fn output_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
+    fn write_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
         if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
     }
 
@@ -141,7 +141,7 @@ impl TypedSink for TableSink {
         if config.mode == WriteMode::Append { replace::support(config.existing) } else { Support::Never }
     }
 
-    async fn table_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
+    async fn target_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
         rebuild::fixed_columns(&config).await
     }
 

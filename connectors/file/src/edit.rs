@@ -62,7 +62,7 @@ pub(crate) fn target(path: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use conveyor_model::sink::SinkConnector as _;
+    use conveyor_model::sink::SinkConnector;
 
     use super::*;
 
@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn one_target_has_one_name() {
-        let target = |config: &Value| crate::FileSinkConnector::default().target(config);
+        let target =
+            |config: &Value| (&crate::FileSinkConnector::default() as &dyn SinkConnector).target(config);
         let of = |path: &str| target(&json!({"path": path, "accessKeyId": {"secret": {"env": "X"}}}));
         assert_eq!(of("out"), of("./out/"));
         assert_eq!(of("s3://b/out"), of("s3://b/out/"));

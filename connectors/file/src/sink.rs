@@ -136,7 +136,7 @@ impl TypedSink for FileSinkConnector {
         }
     }
 
-    fn output_mode(&self, config: SinkConfig, delivery: Delivery) -> WriteMode {
+    fn write_mode(&self, config: SinkConfig, delivery: Delivery) -> WriteMode {
         let has_ledger = delivery == Delivery::ExactlyOnce || is_one_file(&config.path);
         if config.existing == Existing::Replace && has_ledger {
             WriteMode::Replace
@@ -145,11 +145,11 @@ impl TypedSink for FileSinkConnector {
         }
     }
 
-    fn spans_checkpoints(&self, config: SinkConfig) -> bool {
+    fn keeps_objects_open(&self, config: SinkConfig) -> bool {
         config.publish == Publish::Roll
     }
 
-    fn removes_epochs(&self, config: SinkConfig) -> bool {
+    fn can_roll_back(&self, config: SinkConfig) -> bool {
         !is_one_file(&config.path)
     }
 
@@ -179,7 +179,7 @@ impl TypedSink for FileSinkConnector {
         }
     }
 
-    fn output_folder(&self, config: SinkConfig) -> Option<String> {
+    fn local_folder(&self, config: SinkConfig) -> Option<String> {
         let folder =
             if is_one_file(&config.path) { split_file(&config.path).0 } else { split_tables(&config.path).0 };
         match folder.split_once("://") {
@@ -189,7 +189,7 @@ impl TypedSink for FileSinkConnector {
         }
     }
 
-    async fn list_writers(&self, config: SinkConfig) -> Vec<(PipelineId, String)> {
+    async fn writers(&self, config: SinkConfig) -> Vec<(PipelineId, String)> {
         crate::commit::published::writers(split_tables(&config.path).0).await
     }
 

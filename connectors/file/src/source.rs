@@ -118,11 +118,11 @@ impl TypedSource for FileSourceConnector {
         abilities.finds_all_missing_input = |_| true;
     }
 
-    fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
+    fn must_keep_unplanned(&self, config: &Self::Settings) -> bool {
         !config.drop_unknown
     }
 
-    fn repeats_rows(&self, config: &SourceConfig) -> bool {
+    fn may_repeat_rows(&self, config: &SourceConfig) -> bool {
         config.on_replace == OnReplace::Read
     }
 
@@ -206,7 +206,7 @@ impl TypedSource for FileSourceConnector {
         names.any(|pattern| overlap::covers(&pattern, product))
     }
 
-    async fn listing_of_input(&self, config: SourceConfig, sampling: Sampling<'_>) -> InputListing {
+    async fn input_listing(&self, config: SourceConfig, sampling: Sampling<'_>) -> InputListing {
         let Ok(files) = discover::files(&config, &*self.secrets, Mode::Job).await else {
             return InputListing::default();
         };
@@ -222,7 +222,7 @@ impl TypedSource for FileSourceConnector {
         InputListing::new(version, input_files::describe(&config, &files, sampling).await)
     }
 
-    fn reads_untyped_text(&self, config: &SourceConfig) -> bool {
+    fn guesses_types(&self, config: &SourceConfig) -> bool {
         config.may_read_csv()
     }
 

@@ -256,7 +256,7 @@ impl TypedSink for HttpSink {
         TextFormat::Ndjson.encoder(schema).map(drop)
     }
 
-    fn plan_warnings(&self, config: Config, schema: &SchemaRef) -> Vec<String> {
+    fn likely_mistakes(&self, config: Config, schema: &SchemaRef) -> Vec<String> {
         let unknown = config.endpoint.plain_url().and_then(|url| unknown_placeholder(url, schema));
         let literal = unknown.map(|name| {
             format!("`{{{name}}}` in `url` is not a column, and is taken literally; {LITERAL_BRACES}")
@@ -284,7 +284,7 @@ impl TypedSink for HttpSink {
         }
     }
 
-    fn same_identity(&self, one: &Value, other: &Value) -> bool {
+    fn same_target(&self, one: &Value, other: &Value) -> bool {
         // Nothing is staged for a destination, and a secret's value can change without an edit anyway.
         let (Some(one), Some(other)) = (one.as_str(), other.as_str()) else { return true };
         without_credentials(one) == without_credentials(other)
@@ -379,7 +379,7 @@ mod tests {
             ("http://localhost/a?table=u".into(), false),
             ("http://localhost/b?table=t".into(), false),
         ] {
-            assert_eq!(HttpSink.same_identity(&plain, &other), is_same, "{other}");
+            assert_eq!(HttpSink.same_target(&plain, &other), is_same, "{other}");
         }
     }
 

@@ -79,7 +79,7 @@ impl TypedSource for HttpSource {
         config.server.as_ref()?.share()
     }
 
-    fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
+    fn must_keep_unplanned(&self, config: &Self::Settings) -> bool {
         config.poll.as_ref().is_some_and(|poll| !poll.drop_unknown)
     }
 

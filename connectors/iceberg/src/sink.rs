@@ -88,7 +88,7 @@ impl TypedSink for TableSink {
         }
     }
 
-    fn plan_warnings(&self, config: Config, schema: &SchemaRef) -> Vec<String> {
+    fn likely_mistakes(&self, config: Config, schema: &SchemaRef) -> Vec<String> {
         let keeps_deletes = config.mode == WriteMode::Upsert && schema.index_of(CHANGE).is_ok();
         Vec::from_iter(
             keeps_deletes.then(|| {
@@ -112,7 +112,7 @@ impl TypedSink for TableSink {
         }
     }
 
-    fn output_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
+    fn write_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
         if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
     }
 
@@ -120,7 +120,7 @@ impl TypedSink for TableSink {
         if config.mode == WriteMode::Append { replace::support(config.existing) } else { Support::Never }
     }
 
-    async fn table_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
+    async fn target_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
         own_columns::fixed_columns(&config).await
     }
 

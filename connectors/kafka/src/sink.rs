@@ -81,7 +81,7 @@ impl TypedSink for KafkaSink {
         layout::Layout::new(&config, schema, &[]).map(drop)
     }
 
-    fn plan_warnings(&self, config: SinkConfig, _schema: &SchemaRef) -> Vec<String> {
+    fn likely_mistakes(&self, config: SinkConfig, _schema: &SchemaRef) -> Vec<String> {
         Vec::from_iter(config.connection.warning())
     }
 
@@ -106,7 +106,7 @@ impl TypedSink for KafkaSink {
     }
 
     /// Lists of brokers that share an address name one cluster.
-    fn same_identity(&self, one: &Value, other: &Value) -> bool {
+    fn same_target(&self, one: &Value, other: &Value) -> bool {
         let brokers = |identity: &Value| identity["brokers"].as_array().cloned().unwrap_or_default();
         let shared = brokers(one).iter().any(|address| brokers(other).contains(address));
         one == other || (shared && one["topic"] == other["topic"] && one["ledger"] == other["ledger"])
@@ -220,10 +220,11 @@ mod tests {
 
     #[test]
     fn a_target_stays_the_same_while_one_broker_address_stays() {
-        let target =
-            |brokers: &[&str], topic: &str| KafkaSink.target(&json!({"brokers": brokers, "topic": topic}));
+        let target = |brokers: &[&str], topic: &str| {
+            (&KafkaSink as &dyn SinkConnector).target(&json!({"brokers": brokers, "topic": topic}))
+        };
         let is_same = |brokers: &[&str], topic: &str| {
-            KafkaSink.same_target(&target(&["a:1", "b:1"], "t"), &target(brokers, topic))
+            SinkConnector::same_target(&KafkaSink, &target(&["a:1", "b:1"], "t"), &target(brokers, topic))
         };
         assert!(is_same(&["b:1", "a:1", "c:1"], "t") && is_same(&["c:1", "b:1"], "t"));
         assert!(!is_same(&["c:1"], "t") && !is_same(&["a:1", "b:1"], "u"));

@@ -92,7 +92,7 @@ impl TypedSource for KafkaSource {
         InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
 
-    fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
+    fn must_keep_unplanned(&self, config: &Self::Settings) -> bool {
         // Avro and Protobuf define that a reader skips the fields that its schema lacks.
         !config.drop_unknown && (!config.format.has_schemas() || config.envelope.is_some())
     }
@@ -130,7 +130,7 @@ impl TypedSource for KafkaSource {
         retry_until_ready(|| moves::to_start(&client, &config, context)).await.map(Some)
     }
 
-    fn settings_of_first_start(&self) -> &'static [&'static str] {
+    fn start_settings(&self) -> &'static [&'static str] {
         &["start"]
     }
 

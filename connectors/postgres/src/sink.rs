@@ -290,7 +290,7 @@ impl TypedSink for PostgresSink {
         }
     }
 
-    fn output_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
+    fn write_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
         if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
     }
 
@@ -301,7 +301,7 @@ impl TypedSink for PostgresSink {
         }
     }
 
-    async fn table_columns(&self, config: Config) -> Result<Vec<Field>> {
+    async fn target_columns(&self, config: Config) -> Result<Vec<Field>> {
         rebuild::columns::fixed(&Settings::new(config)?).await
     }
 

@@ -13,9 +13,12 @@ use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::{Role, Table};
-use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
+use conveyor_model::sink::{
+    Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging, TargetInfo,
+};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceConnector, SourceContext,
+    DiscoverRequest, Discovered, Examined, InputInfo, Rereader, SavedRecords, Source, SourceCapabilities,
+    SourceConnector, SourceContext,
 };
 use conveyor_model::transform::{
     CallError, Described, InputSample, Transform, TransformConnector, TransformContext, TransformRequest,
@@ -161,7 +164,7 @@ impl SourceConnector for Connector {
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request, &Positions::new()).await?.discovered)
+        Ok(SourceConnector::examine(self, request, &Positions::new()).await?.discovered)
     }
 
     async fn examine(&self, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
@@ -174,27 +177,27 @@ impl SourceConnector for Connector {
         Ok(Examined { config: planned(examined.config, protocol), ..examined })
     }
 
-    fn can_read_again(&self, config: &Value) -> bool {
+    fn is_rereadable(&self, config: &Value) -> bool {
         !crate::plain::is_pushed(config)
     }
 
-    fn states_columns(&self) -> bool {
-        true
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities { schema_from_catalog: true, ..SourceCapabilities::default() }
+    }
+
+    fn input(&self, config: &Value) -> InputInfo {
+        InputInfo { identity: Some(self.identity(config)), ..InputInfo::default() }
     }
 
     fn inferred_settings(&self) -> &'static [&'static str] {
         &(self.table)(Role::Source).inferred
     }
 
-    fn place(&self, config: &Value) -> Value {
-        self.identity(config)
-    }
-
     fn alters_rows(&self, setting: &str) -> bool {
         !(self.table)(Role::Source).operational.contains(&setting)
     }
 
-    fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
+    fn replay_decoder(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
         let json = crate::plain::rereader(context)?;
         if (self.parse)(&context.config)?.protocol == Some(Protocol::Plain) {
             return Ok(json);
@@ -205,7 +208,7 @@ impl SourceConnector for Connector {
         }))
     }
 
-    async fn open_dry_run(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open_read_only(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         if crate::plain::is_pushed(&context.config) {
             return Err(conveyor_model::source::no_dry_run(
                 &context,
@@ -248,32 +251,30 @@ impl SinkConnector for Connector {
         delivery == Delivery::ExactlyOnce
     }
 
-    fn check(&self, config: &Value, schema: &SchemaRef, _mode: Mode) -> Result<()> {
+    fn check_schema(&self, config: &Value, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         let columns: Vec<_> = schema.fields().iter().map(|field| field.name().clone()).collect();
         by_key::check(&(self.parse)(config)?, &columns)
     }
 
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        (self.parse)(config).map(|settings| settings.key).unwrap_or_default()
-    }
-
-    fn target(&self, config: &Value) -> Value {
-        self.identity(config)
-    }
-
-    fn destination(&self, config: &Value) -> Option<String> {
-        Some((self.parse)(config).ok()?.target.to_string())
+    fn target_info(&self, config: &Value) -> TargetInfo {
+        let settings = (self.parse)(config).ok();
+        TargetInfo {
+            identity: Some(self.identity(config)),
+            description: settings.as_ref().map(|settings| settings.target.to_string()),
+            key_columns: settings.map(|settings| settings.key).unwrap_or_default(),
+            memory_estimate: Held {
+                bytes: if config["ledger"] == true { HELD_BYTES } else { 0 },
+                setting: None,
+            },
+            ..TargetInfo::default()
+        }
     }
 
     fn alters_rows(&self, setting: &str) -> bool {
         !(self.table)(Role::Sink).operational.contains(&setting)
     }
 
-    fn memory_estimate(&self, config: &Value) -> Held {
-        Held { bytes: if config["ledger"] == true { HELD_BYTES } else { 0 }, setting: None }
-    }
-
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
+    async fn test_connection(&self, request: &SinkRequest) -> Result<Probe> {
         let planned = SinkConnector::describe(self, request).await?;
         Ok(Probe::of([if planned["ledger"] == true { "keeps a ledger" } else { "keeps no ledger" }]))
     }
@@ -319,7 +320,11 @@ impl LookupConnector for Connector {
             .help("use it in a `lookup` step with `on`"))
     }
 
-    async fn keyed(&self, request: &LookupRequest, keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
+    async fn open_keyed(
+        &self,
+        request: &LookupRequest,
+        keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
         let service = Service::new((self.parse)(&request.config)?);
         by_key::check(&service.settings, keys)?;
         Ok(Some(Arc::new(Lookup {

@@ -36,7 +36,7 @@ pub async fn first_rows(mut plan: Plan, registry: &Registry) -> Option<RecordBat
         // A user's source may have an effect of its own, or be a generator that is read once.
         let is_service = connector.service(&source.config).is_some();
         // A later run can get the same standard input, but this process gets it once.
-        if is_service || connector.takes_stdin() || !connector.can_read_again(&source.config) {
+        if is_service || connector.capabilities().reads_stdin || !connector.is_rereadable(&source.config) {
             return None;
         }
     }

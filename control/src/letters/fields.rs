@@ -192,7 +192,8 @@ impl RecordSource {
         let projection = fields.iter().map(|field| field.name().clone()).collect();
         let schema = Schema::new_with_metadata(fields, self.plan.full_schema.metadata.clone());
         let checked = self.required.as_ref().filter(|_| is_strict).map(|required| required.attach(&schema));
-        self.connector.rereader(&self.context(checked.unwrap_or_else(|| schema.into()), projection), split)
+        self.connector
+            .replay_decoder(&self.context(checked.unwrap_or_else(|| schema.into()), projection), split)
     }
 
     /// The context in which single records are read.

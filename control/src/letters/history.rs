@@ -105,7 +105,7 @@ impl<'a> History<'a> {
     fn not_read_again(&self, plan: &Plan, current: &Plan, is_kept: bool) -> Vec<String> {
         let rereads = |source: &SourcePlan| {
             let connector = self.registry.sources.get(source.connector.as_str());
-            connector.is_none_or(|connector| connector.can_read_again(&source.config))
+            connector.is_none_or(|connector| connector.is_rereadable(&source.config))
         };
         let rereads_now = |old: &SourcePlan| {
             current.nodes.iter().any(|node| {

@@ -57,7 +57,7 @@ pub(crate) async fn fetch(
             let kept = batch.filter(&letters.iter().map(|letter| Some(letter.is_some())).collect());
             picked.extend(kept.ok().filter(|kept| !kept.is_empty()).map(|kept| (kept, letters)));
         };
-        match source.connector.read_again(context, split, range, since_us, &mut take).await {
+        match source.connector.read_records_again(context, split, range, since_us, &mut take).await {
             Err(error) if error.kind() == Kind::BadInput => continue,
             other => other?,
         }

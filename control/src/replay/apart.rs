@@ -75,7 +75,7 @@ fn keyed_sink<'a>(plan: &'a Plan, registry: &Registry) -> Option<(&'a Step, &'a 
         let step = node.steps.iter().find(|step| step.folds_rows()).or(earlier)?;
         grouped_by.insert(node.id, step);
         let NodeOutput::Sink(sink) = &node.output else { return None };
-        let keys = registry.sinks.get(sink.connector.as_str())?.keeps_together(&sink.config);
+        let keys = registry.sinks.get(sink.connector.as_str())?.target_info(&sink.config).key_columns;
         (!keys.is_empty()).then_some((step, sink.name.as_str()))
     })
 }

@@ -101,7 +101,7 @@ impl SinkConnector for Inboxes {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _: &serde_json::Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &serde_json::Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
 

@@ -278,7 +278,7 @@ impl Letters {
         let mut pruned = 0;
         for (i, row) in rows.iter().enumerate() {
             let record = if raw.is_valid(i) { raw.value(i) } else { b"" };
-            let mut reader = decoding.connector.rereader(&decoding.context, &row.split)?;
+            let mut reader = decoding.connector.replay_decoder(&decoding.context, &row.split)?;
             let read = reader.reread(&Bytes::copy_from_slice(record))?;
             let passes = conveyor_formats::predicate::evaluate(&decoding.predicate, &read.rows)?;
             pruned += passes.false_count() as u64;

@@ -23,7 +23,7 @@ pub fn one_time_source<'a>(plan: &'a Plan, node: &Node, registry: &Registry) -> 
     upstream(plan, node).into_iter().find_map(|node| {
         let NodeInput::Source(source) = &node.input else { return None };
         let connector = registry.sources.get(source.connector.as_str())?;
-        (!connector.can_read_again(&source.config)).then_some(source.name.as_str())
+        (!connector.is_rereadable(&source.config)).then_some(source.name.as_str())
     })
 }
 

@@ -284,7 +284,8 @@ async fn open_keyed(
     let (connector, request) = asked(registry, name, lookup)?;
     let mut all = Vec::new();
     for keys in keys {
-        let table = connector.keyed(&request, &keys).await.map_err(|e| e.at(format!("lookup {name}")))?;
+        let table =
+            connector.open_keyed(&request, &keys).await.map_err(|e| e.at(format!("lookup {name}")))?;
         let Some(table) = table else { return Ok(Vec::new()) };
         let refresh = lookup.refresh_ms.map(Duration::from_millis);
         all.push((keys, Keyed::new(name, table, refresh, connector.service(&lookup.config).is_some())));

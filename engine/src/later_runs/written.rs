@@ -54,7 +54,7 @@ pub(super) fn build(
 ) -> Result<Option<(StepInfo, Box<dyn Operator>)>> {
     let connector = publish::connector(registry, sink)?;
     let all: Vec<String> = node.schema.fields().iter().map(|field| field.name().clone()).collect();
-    let mut key = connector.keeps_together(&sink.config);
+    let mut key = connector.target_info(&sink.config).key_columns;
     if key.is_empty() && node.parallelism == 1 {
         key = group_key(&part.plan, node, &all).unwrap_or_else(|| all.clone());
     }

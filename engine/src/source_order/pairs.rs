@@ -68,7 +68,7 @@ fn pulled_sources(plan: &Plan, edge: &Edge, registry: &Registry) -> BTreeSet<Nod
 fn is_pushed(source: &SourcePlan, registry: &Registry) -> bool {
     registry.sources.get(source.connector.as_str()).is_some_and(|connector| {
         connector.descriptor().abilities.serves_clients
-            || connector.listens_on(&source.config).is_some()
-            || connector.service(&source.config).is_some() && !connector.can_read_again(&source.config)
+            || connector.listen_address(&source.config).is_some()
+            || connector.service(&source.config).is_some() && !connector.is_rereadable(&source.config)
     })
 }

@@ -10,7 +10,7 @@ use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::dead_letter::{Rejected, RowError};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging};
+use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext, Staging, TargetInfo};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Read, SavedRecords, Source, SourceConnector, SourceContext, SourceRows,
 };
@@ -228,11 +228,14 @@ impl SinkConnector for TargetConnector {
         setting != "timeout"
     }
 
-    fn keeps_together(&self, config: &serde_json::Value) -> Vec<String> {
-        config["key"].as_str().map(str::to_owned).into_iter().collect()
+    fn target_info(&self, config: &serde_json::Value) -> TargetInfo {
+        TargetInfo {
+            key_columns: config["key"].as_str().map(str::to_owned).into_iter().collect(),
+            ..TargetInfo::default()
+        }
     }
 
-    fn check(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
+    fn check_schema(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
         Ok(())
     }
 

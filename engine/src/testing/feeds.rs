@@ -68,7 +68,7 @@ impl SourceConnector for FeedConnector {
         &SPEC
     }
 
-    fn listens_on(&self, config: &serde_json::Value) -> Option<std::net::SocketAddr> {
+    fn listen_address(&self, config: &serde_json::Value) -> Option<std::net::SocketAddr> {
         config["listen"].as_str()?.parse().ok()
     }
 

@@ -200,7 +200,11 @@ impl LookupConnector for ServiceConnector {
         Err(unplanned())
     }
 
-    async fn keyed(&self, _request: &LookupRequest, _keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
+    async fn open_keyed(
+        &self,
+        _request: &LookupRequest,
+        _keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
         Ok(Some(self.0.clone()))
     }
 }

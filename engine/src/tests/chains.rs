@@ -58,7 +58,11 @@ impl LookupConnector for Squares {
         Err(Error::runtime("endless", "there are too many numbers"))
     }
 
-    async fn keyed(&self, _request: &LookupRequest, keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
+    async fn open_keyed(
+        &self,
+        _request: &LookupRequest,
+        keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
         Ok((keys == ["k"]).then(|| Arc::new(self.clone()) as _))
     }
 }

@@ -51,7 +51,7 @@ impl SinkConnector for Database {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _: &serde_json::Value, _: &arrow::datatypes::SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &serde_json::Value, _: &arrow::datatypes::SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
 

@@ -4,7 +4,9 @@ use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
 
-use super::{CANNOT_REWIND, InputFiles, InputListing, Sampling, SourceCheckpoint};
+use super::{
+    CANNOT_REWIND, InputFiles, InputInfo, InputListing, Sampling, SourceCapabilities, SourceCheckpoint,
+};
 use super::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext,
     Survival, no_dry_run, no_rereader,
@@ -29,7 +31,7 @@ pub trait SourceConnector: Send + Sync {
     }
 
     /// Its support for copies, if it has any.
-    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSource> {
+    fn replica_support(&self) -> Option<&dyn crate::replica::ReplicaSource> {
         None
     }
 
@@ -38,13 +40,18 @@ pub trait SourceConnector: Send + Sync {
         None
     }
 
-    /// Whether it reads standard input, which can be read only once.
-    fn takes_stdin(&self) -> bool {
-        false
+    /// What holds whatever the settings.
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default()
+    }
+
+    /// What the settings say about the data.
+    fn input(&self, _config: &serde_json::Value) -> InputInfo {
+        InputInfo::default()
     }
 
     /// Whether it would read the [`Product`](crate::sink::Product) of a sink of the same connector, by its name.
-    fn reads(&self, _config: &serde_json::Value, _product: &str) -> bool {
+    fn reads_product(&self, _config: &serde_json::Value, _product: &str) -> bool {
         false
     }
 
@@ -64,35 +71,18 @@ pub trait SourceConnector: Send + Sync {
         Ok(Examined { discovered, config: request.config.clone(), warnings: Vec::new() })
     }
 
-    /// Whether the external system declares the schema, as a database does. If so, every start uses the
-    /// current schema; a schema inferred from a sample stays as it was when the pipeline first ran.
-    fn states_columns(&self) -> bool {
-        false
-    }
-
-    /// Whether it matches columns by name, so that the planner may keep the column order of an earlier run.
-    fn reads_by_name(&self, _config: &serde_json::Value) -> bool {
-        false
-    }
-
-    /// Whether ordered rows with the same key can be read by different subtasks, as with ranges of a file. If
-    /// a sink needs that order, such a source gets one subtask unless it sets its own `parallelism`.
-    fn scatters_keys(&self) -> bool {
-        false
-    }
-
     /// Whether all subtasks should run in one process, because they share memory.
-    fn needs_one_process(&self, _config: &serde_json::Value, _mode: Mode) -> bool {
+    fn shares_memory(&self, _config: &serde_json::Value, _mode: Mode) -> bool {
         false
     }
 
     /// The address on which its first subtask accepts connections, if it does.
-    fn listens_on(&self, _config: &serde_json::Value) -> Option<std::net::SocketAddr> {
+    fn listen_address(&self, _config: &serde_json::Value) -> Option<std::net::SocketAddr> {
         None
     }
 
     /// The part of that port which it needs, if other sources of this connector may use the rest.
-    fn shares_port(&self, _config: &serde_json::Value) -> Option<crate::listen::PortShare> {
+    fn port_share(&self, _config: &serde_json::Value) -> Option<crate::listen::PortShare> {
         None
     }
 
@@ -101,16 +91,9 @@ pub trait SourceConnector: Send + Sync {
         &[]
     }
 
-    /// The identity of the data, regardless of how it is accessed: a source with another name but the same
-    /// identity rereads the same rows. The default is as for
-    /// [`SinkConnector::target`](crate::sink::SinkConnector::target).
-    fn place(&self, config: &serde_json::Value) -> serde_json::Value {
-        released::target(config)
-    }
-
     /// Whether saved positions survive a change of the planned settings. By default, changing `format` or
     /// `compression` invalidates them; after any other change, splits that still exist resume.
-    fn positions_after(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
+    fn positions_after_edit(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
         released::positions_after(before, after)
     }
 
@@ -125,7 +108,7 @@ pub trait SourceConnector: Send + Sync {
     }
 
     /// Whether a start without positions delivers earlier rows again. False if clients push them, for example.
-    fn can_read_again(&self, _config: &serde_json::Value) -> bool {
+    fn is_rereadable(&self, _config: &serde_json::Value) -> bool {
         true
     }
 
@@ -151,7 +134,7 @@ pub trait SourceConnector: Send + Sync {
     ///
     /// # Errors
     /// If the system cannot be asked.
-    async fn missing_input(
+    async fn find_missing_input(
         &self,
         _context: &SourceContext,
         _earlier: &EarlierInput,
@@ -164,7 +147,7 @@ pub trait SourceConnector: Send + Sync {
     ///
     /// # Errors
     /// If the system cannot be asked.
-    async fn missing_since(
+    async fn find_missing_since(
         &self,
         _savepoint: &SourceCheckpoint,
         _now: &SourceCheckpoint,
@@ -177,7 +160,7 @@ pub trait SourceConnector: Send + Sync {
     ///
     /// # Errors
     /// If the system cannot be asked, or lacks such a position.
-    async fn move_to_start(&self, _context: &SourceContext) -> Result<Option<Vec<super::MovedSplit>>> {
+    async fn positions_at_start(&self, _context: &SourceContext) -> Result<Option<Vec<super::MovedSplit>>> {
         Ok(None)
     }
 
@@ -202,7 +185,7 @@ pub trait SourceConnector: Send + Sync {
     /// [`SourceConnector::discover`].
     /// # Errors
     /// As for `discover`; says what is missing (the address, a permission, a version) and how to fix it.
-    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
+    async fn test_connection(&self, request: &DiscoverRequest) -> Result<Probe> {
         Ok(self.discover(request).await?.into())
     }
 
@@ -211,7 +194,7 @@ pub trait SourceConnector: Send + Sync {
     ///
     /// # Errors
     /// `BadInput` if the connector does not keep the bytes of rejected records.
-    fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
+    fn replay_decoder(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
         Err(no_rereader(self.spec().name, context))
     }
 
@@ -220,7 +203,7 @@ pub trait SourceConnector: Send + Sync {
     ///
     /// # Errors
     /// If the input cannot be read.
-    async fn read_again(
+    async fn read_records_again(
         &self,
         _context: &SourceContext,
         _split: &str,
@@ -242,7 +225,14 @@ pub trait SourceConnector: Send + Sync {
     ///
     /// # Errors
     /// By default `BadInput`: the connector has no dry runs.
-    async fn open_dry_run(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+    async fn open_read_only(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         Err(no_dry_run(&context, "its connector cannot read without side effects"))
+    }
+}
+
+impl dyn SourceConnector + '_ {
+    /// The [identity](InputInfo::identity) of the data, or the one that its settings imply.
+    pub fn place(&self, config: &serde_json::Value) -> serde_json::Value {
+        self.input(config).identity.unwrap_or_else(|| released::target(config))
     }
 }

@@ -83,7 +83,7 @@ impl<T: TypedLookup> LookupConnector for T {
         TypedLookup::discover(self, &T::Settings::from_config(&request.config)?, request).await
     }
 
-    async fn discover_with_warnings(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
+    async fn examine(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
         TypedLookup::examine(self, &T::Settings::from_config(&request.config)?, request).await
     }
 
@@ -91,11 +91,15 @@ impl<T: TypedLookup> LookupConnector for T {
         TypedLookup::load(self, T::Settings::from_config(&request.config)?, request).await
     }
 
-    async fn keyed(&self, request: &LookupRequest, keys: &[String]) -> Result<Option<Arc<dyn KeyedTable>>> {
-        self.open_keyed(T::Settings::from_config(&request.config)?, request, keys).await
+    async fn open_keyed(
+        &self,
+        request: &LookupRequest,
+        keys: &[String],
+    ) -> Result<Option<Arc<dyn KeyedTable>>> {
+        TypedLookup::open_keyed(self, T::Settings::from_config(&request.config)?, request, keys).await
     }
 
-    async fn probe(&self, request: &LookupRequest) -> Result<Probe> {
-        self.test_connection(&T::Settings::from_config(&request.config)?, request).await
+    async fn test_connection(&self, request: &LookupRequest) -> Result<Probe> {
+        TypedLookup::test_connection(self, &T::Settings::from_config(&request.config)?, request).await
     }
 }

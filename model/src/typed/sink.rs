@@ -6,12 +6,14 @@ use arrow_schema::{Field, SchemaRef};
 use async_trait::async_trait;
 use serde_json::Value;
 
-use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe, released};
+use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe};
 use crate::plan::{Delivery, Mode};
 use crate::rebuild::Support;
 use crate::runs::WriteMode;
 use crate::settings::{ConnectorSettings, Role};
-use crate::sink::{Committer, Held, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
+use crate::sink::{
+    Committer, OutputInfo, Sink, SinkConnector, SinkContext, SinkRequest, Staging, TargetInfo,
+};
 use crate::{PipelineId, Result};
 
 /// What holds for a sink connector, whatever its settings.
@@ -21,37 +23,6 @@ pub struct SinkCapabilities {
     pub exactly_once: bool,
     /// It writes to the process's standard output, so nothing else may.
     pub writes_stdout: bool,
-}
-
-/// What the settings say about a sink's destination.
-#[derive(Debug, Clone, Default)]
-pub struct TargetInfo {
-    /// Identifies the destination, however it is reached: a table and its server, but no password. Rows committed for one destination
-    /// never go to another. `None` stands for the setting `path` or, without one, for all settings but secrets.
-    pub identity: Option<Value>,
-    /// Where users find the rows, in a few words and without secrets.
-    pub description: Option<String>,
-    /// Columns by which the destination updates rows. Rows with equal keys reach one subtask, in source order.
-    pub key_columns: Vec<String>,
-    /// One subtask must see all rows in source order, because the effect of a row depends on rows with other keys.
-    pub serial: bool,
-    /// Memory that a subtask holds for itself.
-    pub memory_estimate: Held,
-    /// Settings that are overridden when dead letters are replayed into the same destination.
-    pub replay_overrides: Vec<(&'static str, Value)>,
-    /// Where the parts of a job's output are until its end assembles them. Continues "rows committed so far stay in the old target, ".
-    pub parts_location: Option<&'static str>,
-}
-
-/// What a sink makes of rows with a given schema.
-#[derive(Debug, Clone, Default)]
-pub struct OutputInfo {
-    /// What it writes, so that the planner can detect loops and sinks that overwrite each other.
-    pub product: Option<Product>,
-    /// The destination stores column types, so a column keeps its type from run to run.
-    pub stores_types: bool,
-    /// What the parts of a job's output must have in common for its end to assemble them. `None` if nothing is assembled.
-    pub parts_layout: Option<Value>,
 }
 
 /// A sink connector. `Settings`, `open` and `committer` are required.
@@ -99,7 +70,7 @@ pub trait TypedSink: Send + Sync {
     }
 
     /// See [`SinkConnector::first_epoch_rows`].
-    fn first_commit_rows(&self) -> u64 {
+    fn first_epoch_rows(&self) -> u64 {
         crate::progress::FIRST_EPOCH_ROWS
     }
 
@@ -108,7 +79,7 @@ pub trait TypedSink: Send + Sync {
         self.sends_staged_rows(delivery)
     }
 
-    /// See [`SinkConnector::least_interval`].
+    /// See [`SinkConnector::shortest_interval`].
     fn shortest_interval(&self) -> Option<std::time::Duration> {
         None
     }
@@ -132,7 +103,7 @@ pub trait TypedSink: Send + Sync {
     }
 
     /// Likely mistakes in settings that passed `check_schema`, each with a suggested fix. `plan` shows them.
-    fn plan_warnings(&self, _settings: Self::Settings, _schema: &SchemaRef) -> Vec<String> {
+    fn likely_mistakes(&self, _settings: Self::Settings, _schema: &SchemaRef) -> Vec<String> {
         Vec::new()
     }
 
@@ -142,22 +113,22 @@ pub trait TypedSink: Send + Sync {
     }
 
     /// See [`SinkConnector::write_mode`].
-    fn output_mode(&self, _settings: Self::Settings, _delivery: Delivery) -> WriteMode {
+    fn write_mode(&self, _settings: Self::Settings, _delivery: Delivery) -> WriteMode {
         WriteMode::Append
     }
 
-    /// See [`SinkConnector::rebuild_support`].
+    /// See [`SinkConnector::rebuilds`].
     fn rebuilds(&self, _settings: Self::Settings) -> Support {
         Support::Never
     }
 
     /// See [`SinkConnector::keeps_objects_open`].
-    fn spans_checkpoints(&self, _settings: Self::Settings) -> bool {
+    fn keeps_objects_open(&self, _settings: Self::Settings) -> bool {
         false
     }
 
     /// See [`SinkConnector::can_roll_back`].
-    fn removes_epochs(&self, _settings: Self::Settings) -> bool {
+    fn can_roll_back(&self, _settings: Self::Settings) -> bool {
         false
     }
 
@@ -165,12 +136,12 @@ pub trait TypedSink: Send + Sync {
     ///
     /// # Errors
     /// If the destination cannot be asked.
-    async fn table_columns(&self, _settings: Self::Settings) -> Result<Vec<Field>> {
+    async fn target_columns(&self, _settings: Self::Settings) -> Result<Vec<Field>> {
         Ok(Vec::new())
     }
 
     /// Whether two values of [`TargetInfo::identity`] name the same destination. By default they must be equal.
-    fn same_identity(&self, one: &Value, other: &Value) -> bool {
+    fn same_target(&self, one: &Value, other: &Value) -> bool {
         one == other
     }
 
@@ -180,12 +151,12 @@ pub trait TypedSink: Send + Sync {
     }
 
     /// See [`SinkConnector::local_folder`].
-    fn output_folder(&self, _settings: Self::Settings) -> Option<String> {
+    fn local_folder(&self, _settings: Self::Settings) -> Option<String> {
         None
     }
 
     /// See [`SinkConnector::writers`].
-    async fn list_writers(&self, _settings: Self::Settings) -> Vec<(PipelineId, String)> {
+    async fn writers(&self, _settings: Self::Settings) -> Vec<(PipelineId, String)> {
         Vec::new()
     }
 
@@ -197,7 +168,7 @@ pub trait TypedSink: Send + Sync {
         Ok(Probe::default())
     }
 
-    /// See [`SinkConnector::cut_over`].
+    /// See [`SinkConnector::prepare_cutover`].
     ///
     /// # Errors
     /// If a system cannot be reached, or a permission is missing.
@@ -231,7 +202,7 @@ impl<T: TypedSink> SinkConnector for T {
     }
 
     fn first_epoch_rows(&self) -> u64 {
-        self.first_commit_rows()
+        TypedSink::first_epoch_rows(self)
     }
 
     fn writes_at_commit(&self, config: &Value, delivery: Delivery) -> bool {
@@ -241,124 +212,100 @@ impl<T: TypedSink> SinkConnector for T {
         }
     }
 
-    fn least_interval(&self) -> Option<std::time::Duration> {
-        self.shortest_interval()
+    fn shortest_interval(&self) -> Option<std::time::Duration> {
+        TypedSink::shortest_interval(self)
     }
 
-    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSink> {
-        self.replica_support()
+    fn replica_support(&self) -> Option<&dyn crate::replica::ReplicaSink> {
+        TypedSink::replica_support(self)
     }
 
     fn takes_stdout(&self) -> bool {
         self.capabilities().writes_stdout
     }
 
-    fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
-        self.check_schema(T::Settings::from_config(config)?, schema, mode)
+    fn check_schema(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
+        TypedSink::check_schema(self, T::Settings::from_config(config)?, schema, mode)
     }
 
     fn template_settings(&self) -> &'static [&'static str] {
         self.templates()
     }
 
-    fn routing_setting(&self) -> Option<&'static str> {
-        self.routes_by()
+    fn routes_by(&self) -> Option<&'static str> {
+        TypedSink::routes_by(self)
     }
 
     fn likely_mistakes(&self, config: &Value, schema: &SchemaRef) -> Vec<String> {
         T::Settings::from_config(config)
-            .map(|settings| self.plan_warnings(settings, schema))
+            .map(|settings| TypedSink::likely_mistakes(self, settings, schema))
             .unwrap_or_default()
     }
 
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        target(self, config).key_columns
+    /// Invalid settings give the default here; `check_schema` reports them.
+    fn target_info(&self, config: &Value) -> TargetInfo {
+        T::Settings::from_config(config)
+            .map(|settings| TypedSink::target_info(self, settings))
+            .unwrap_or_default()
+    }
+
+    fn output_info(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> OutputInfo {
+        T::Settings::from_config(config)
+            .map(|settings| TypedSink::output_info(self, settings, schema, mode))
+            .unwrap_or_default()
     }
 
     fn write_mode(&self, config: &Value, delivery: Delivery) -> WriteMode {
         T::Settings::from_config(config)
-            .map(|settings| self.output_mode(settings, delivery))
+            .map(|settings| TypedSink::write_mode(self, settings, delivery))
             .unwrap_or_default()
     }
 
     fn keeps_objects_open(&self, config: &Value) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.spans_checkpoints(settings))
+        T::Settings::from_config(config).is_ok_and(|settings| TypedSink::keeps_objects_open(self, settings))
     }
 
     fn can_roll_back(&self, config: &Value) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.removes_epochs(settings))
+        T::Settings::from_config(config).is_ok_and(|settings| TypedSink::can_roll_back(self, settings))
     }
 
-    fn rebuild_support(&self, config: &Value) -> Support {
-        T::Settings::from_config(config).map(|settings| self.rebuilds(settings)).unwrap_or_default()
+    fn rebuilds(&self, config: &Value) -> Support {
+        T::Settings::from_config(config)
+            .map(|settings| TypedSink::rebuilds(self, settings))
+            .unwrap_or_default()
     }
 
     async fn target_columns(&self, config: &Value) -> Result<Vec<Field>> {
-        self.table_columns(T::Settings::from_config(config)?).await
-    }
-
-    fn is_serial(&self, config: &Value) -> bool {
-        target(self, config).serial
-    }
-
-    fn product(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Option<Product> {
-        output(self, config, schema, mode).product
+        TypedSink::target_columns(self, T::Settings::from_config(config)?).await
     }
 
     fn local_folder(&self, config: &Value) -> Option<String> {
-        self.output_folder(T::Settings::from_config(config).ok()?)
-    }
-
-    fn unfinished(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Option<Value> {
-        output(self, config, schema, mode).parts_layout
-    }
-
-    fn unfinished_place(&self, config: &Value, mode: Mode) -> Option<&'static str> {
-        target(self, config).parts_location.filter(|_| mode == Mode::Job)
-    }
-
-    fn target(&self, config: &Value) -> Value {
-        target(self, config).identity.unwrap_or_else(|| released::target(config))
+        TypedSink::local_folder(self, T::Settings::from_config(config).ok()?)
     }
 
     fn same_target(&self, one: &Value, other: &Value) -> bool {
-        self.same_identity(one, other)
-    }
-
-    fn destination(&self, config: &Value) -> Option<String> {
-        target(self, config).description
+        TypedSink::same_target(self, one, other)
     }
 
     fn alters_rows(&self, setting: &str) -> bool {
         !T::Settings::table(Role::Sink).operational.contains(&setting)
     }
 
-    fn for_replay(&self, mut config: Value) -> Value {
-        for (setting, value) in target(self, &config).replay_overrides {
-            config[setting] = value;
-        }
-        config
+    async fn test_connection(&self, request: &SinkRequest) -> Result<Probe> {
+        TypedSink::test_connection(self, T::Settings::from_config(&request.config)?, request).await
     }
 
-    fn writes_types(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> bool {
-        output(self, config, schema, mode).stores_types
-    }
-
-    fn memory_estimate(&self, config: &Value) -> Held {
-        target(self, config).memory_estimate
-    }
-
-    async fn probe(&self, request: &SinkRequest) -> Result<Probe> {
-        self.test_connection(T::Settings::from_config(&request.config)?, request).await
-    }
-
-    async fn cut_over(&self, request: &SinkRequest, sources: &[(String, Value)]) -> Result<Vec<String>> {
-        self.prepare_cutover(T::Settings::from_config(&request.config)?, request, sources).await
+    async fn prepare_cutover(
+        &self,
+        request: &SinkRequest,
+        sources: &[(String, Value)],
+    ) -> Result<Vec<String>> {
+        TypedSink::prepare_cutover(self, T::Settings::from_config(&request.config)?, request, sources).await
     }
 
     async fn writers(&self, config: &Value) -> Vec<(PipelineId, String)> {
         let Ok(settings) = T::Settings::from_config(config) else { return Vec::new() };
-        self.list_writers(settings).await
+        TypedSink::writers(self, settings).await
     }
 
     async fn open(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
@@ -368,15 +315,4 @@ impl<T: TypedSink> SinkConnector for T {
     async fn committer(&self, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Box<dyn Committer>> {
         TypedSink::committer(self, T::Settings::from_config(&context.config)?, context, staging).await
     }
-}
-
-/// Invalid settings give the default here; `check` reports them.
-fn target<T: TypedSink>(sink: &T, config: &Value) -> TargetInfo {
-    T::Settings::from_config(config).map(|settings| sink.target_info(settings)).unwrap_or_default()
-}
-
-fn output<T: TypedSink>(sink: &T, config: &Value, schema: &SchemaRef, mode: Mode) -> OutputInfo {
-    T::Settings::from_config(config)
-        .map(|settings| sink.output_info(settings, schema, mode))
-        .unwrap_or_default()
 }

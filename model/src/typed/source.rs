@@ -9,33 +9,11 @@ use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe, released};
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
-    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Rereader,
-    Sampling, SavedRecords, Source, SourceCheckpoint, SourceConnector, SourceContext, Survival, no_dry_run,
-    no_rereader,
+    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputInfo, InputListing,
+    Rereader, Sampling, SavedRecords, Source, SourceCapabilities, SourceCheckpoint, SourceConnector,
+    SourceContext, Survival, no_dry_run, no_rereader,
 };
 use crate::{Batch, Positions, Result};
-
-/// What holds for a source connector, whatever its settings.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct SourceCapabilities {
-    /// It reads the process's standard input, which only one source can do.
-    pub reads_stdin: bool,
-    /// The columns come from a catalog, so each start follows it. Otherwise they stay as they were inferred at the first start.
-    pub schema_from_catalog: bool,
-    /// Rows with the same key can reach different subtasks although the data is ordered, as with the ranges of a file. Before a sink
-    /// that needs the order, such a source gets one subtask unless it sets `parallelism`.
-    pub spreads_keys: bool,
-}
-
-/// What the settings say about the data that a source reads.
-#[derive(Debug, Clone, Default)]
-pub struct InputInfo {
-    /// Identifies the data, however it is reached: a renamed source with the same identity would read the same rows again. `None`
-    /// stands for the setting `path` or, without one, for all settings but secrets.
-    pub identity: Option<Value>,
-    /// Columns are matched by name, so the planner may keep the column order of an earlier run.
-    pub matches_columns_by_name: bool,
-}
 
 /// A source connector. `Settings`, `discover` and `open` are required.
 #[async_trait]
@@ -126,12 +104,12 @@ pub trait TypedSource: Send + Sync {
     }
 
     /// See [`SourceConnector::may_repeat_rows`].
-    fn repeats_rows(&self, _settings: &Self::Settings) -> bool {
+    fn may_repeat_rows(&self, _settings: &Self::Settings) -> bool {
         false
     }
 
     /// Whether it infers its schema, has the setting `dropUnknown`, and that is not set.
-    fn keeps_unplanned(&self, _settings: &Self::Settings) -> bool {
+    fn must_keep_unplanned(&self, _settings: &Self::Settings) -> bool {
         false
     }
 
@@ -142,21 +120,21 @@ pub trait TypedSource: Send + Sync {
     }
 
     /// See [`SourceConnector::input_version`].
-    async fn version_of_input(&self, _settings: Self::Settings) -> Option<String> {
+    async fn input_version(&self, _settings: Self::Settings) -> Option<String> {
         None
     }
 
     /// See [`SourceConnector::input_listing`].
-    async fn listing_of_input(&self, settings: Self::Settings, _sampling: Sampling<'_>) -> InputListing {
-        InputListing::new(self.version_of_input(settings).await, InputFiles::default())
+    async fn input_listing(&self, settings: Self::Settings, _sampling: Sampling<'_>) -> InputListing {
+        InputListing::new(TypedSource::input_version(self, settings).await, InputFiles::default())
     }
 
     /// See [`SourceConnector::guesses_types`].
-    fn reads_untyped_text(&self, _settings: &Self::Settings) -> bool {
+    fn guesses_types(&self, _settings: &Self::Settings) -> bool {
         false
     }
 
-    /// See [`SourceConnector::missing_input`].
+    /// See [`SourceConnector::find_missing_input`].
     ///
     /// # Errors
     /// If the system cannot be asked.
@@ -169,7 +147,7 @@ pub trait TypedSource: Send + Sync {
         Ok(None)
     }
 
-    /// See [`SourceConnector::missing_since`].
+    /// See [`SourceConnector::find_missing_since`].
     ///
     /// # Errors
     /// If the system cannot be asked.
@@ -182,7 +160,7 @@ pub trait TypedSource: Send + Sync {
         Ok(Some(CANNOT_REWIND.to_owned()))
     }
 
-    /// See [`SourceConnector::move_to_start`].
+    /// See [`SourceConnector::positions_at_start`].
     ///
     /// # Errors
     /// If the system cannot be asked, or lacks such a position.
@@ -195,7 +173,7 @@ pub trait TypedSource: Send + Sync {
     }
 
     /// See [`SourceConnector::start_settings`].
-    fn settings_of_first_start(&self) -> &'static [&'static str] {
+    fn start_settings(&self) -> &'static [&'static str] {
         &[]
     }
 
@@ -220,7 +198,7 @@ pub trait TypedSource: Send + Sync {
         Err(no_rereader(Self::Settings::NAME, context))
     }
 
-    /// See [`SourceConnector::read_again`].
+    /// See [`SourceConnector::read_records_again`].
     ///
     /// # Errors
     /// If the input cannot be read.
@@ -251,120 +229,123 @@ impl<T: TypedSource> SourceConnector for T {
         descriptor
     }
 
-    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSource> {
-        self.replica_support()
+    fn replica_support(&self) -> Option<&dyn crate::replica::ReplicaSource> {
+        TypedSource::replica_support(self)
     }
 
-    fn takes_stdin(&self) -> bool {
-        self.capabilities().reads_stdin
+    fn capabilities(&self) -> SourceCapabilities {
+        TypedSource::capabilities(self)
     }
 
-    fn reads(&self, config: &Value, product: &str) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.reads_product(&settings, product))
+    /// Invalid settings give the default here; `discover` reports them.
+    fn input(&self, config: &Value) -> InputInfo {
+        T::Settings::from_config(config)
+            .map(|settings| TypedSource::input(self, &settings))
+            .unwrap_or_default()
+    }
+
+    fn reads_product(&self, config: &Value, product: &str) -> bool {
+        T::Settings::from_config(config)
+            .is_ok_and(|settings| TypedSource::reads_product(self, &settings, product))
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
-        Ok(self.examine(request, &Positions::new()).await?.discovered)
+        Ok(SourceConnector::examine(self, request, &Positions::new()).await?.discovered)
     }
 
     async fn examine(&self, request: &DiscoverRequest, restore: &Positions) -> Result<Examined> {
         TypedSource::discover(self, &T::Settings::from_config(&request.config)?, request, restore).await
     }
 
-    fn states_columns(&self) -> bool {
-        self.capabilities().schema_from_catalog
+    fn shares_memory(&self, config: &Value, mode: Mode) -> bool {
+        T::Settings::from_config(config)
+            .is_ok_and(|settings| TypedSource::shares_memory(self, &settings, mode))
     }
 
-    fn reads_by_name(&self, config: &Value) -> bool {
-        input(self, config).matches_columns_by_name
+    fn listen_address(&self, config: &Value) -> Option<std::net::SocketAddr> {
+        TypedSource::listen_address(self, &T::Settings::from_config(config).ok()?)
     }
 
-    fn scatters_keys(&self) -> bool {
-        self.capabilities().spreads_keys
-    }
-
-    fn needs_one_process(&self, config: &Value, mode: Mode) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.shares_memory(&settings, mode))
-    }
-
-    fn listens_on(&self, config: &Value) -> Option<std::net::SocketAddr> {
-        self.listen_address(&T::Settings::from_config(config).ok()?)
-    }
-
-    fn shares_port(&self, config: &Value) -> Option<crate::listen::PortShare> {
-        self.port_share(&T::Settings::from_config(config).ok()?)
+    fn port_share(&self, config: &Value) -> Option<crate::listen::PortShare> {
+        TypedSource::port_share(self, &T::Settings::from_config(config).ok()?)
     }
 
     fn inferred_settings(&self) -> &'static [&'static str] {
         &T::Settings::table(Role::Source).inferred
     }
 
-    fn place(&self, config: &Value) -> Value {
-        input(self, config).identity.unwrap_or_else(|| released::target(config))
-    }
-
-    fn positions_after(&self, before: &Value, after: &Value) -> Survival {
-        self.positions_after_edit(before, after)
+    fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
+        TypedSource::positions_after_edit(self, before, after)
     }
 
     fn may_repeat_rows(&self, config: &Value) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.repeats_rows(&settings))
+        T::Settings::from_config(config).is_ok_and(|settings| TypedSource::may_repeat_rows(self, &settings))
     }
 
     fn must_keep_unplanned(&self, config: &Value) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.keeps_unplanned(&settings))
+        T::Settings::from_config(config)
+            .is_ok_and(|settings| TypedSource::must_keep_unplanned(self, &settings))
     }
 
-    fn can_read_again(&self, config: &Value) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.is_rereadable(&settings))
+    fn is_rereadable(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| TypedSource::is_rereadable(self, &settings))
     }
 
     async fn input_version(&self, config: &Value) -> Option<String> {
-        self.input_listing(config, Sampling::Changed(&InputFiles::default())).await.version
+        SourceConnector::input_listing(self, config, Sampling::Changed(&InputFiles::default())).await.version
     }
 
     async fn input_listing(&self, config: &Value, sampling: Sampling<'_>) -> InputListing {
         let Ok(settings) = T::Settings::from_config(config) else { return InputListing::default() };
-        self.listing_of_input(settings, sampling).await
+        TypedSource::input_listing(self, settings, sampling).await
     }
 
     fn guesses_types(&self, config: &Value) -> bool {
-        T::Settings::from_config(config).is_ok_and(|settings| self.reads_untyped_text(&settings))
+        T::Settings::from_config(config).is_ok_and(|settings| TypedSource::guesses_types(self, &settings))
     }
 
-    async fn missing_input(&self, context: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {
-        self.find_missing_input(T::Settings::from_config(&context.config)?, context, earlier).await
+    async fn find_missing_input(
+        &self,
+        context: &SourceContext,
+        earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        TypedSource::find_missing_input(self, T::Settings::from_config(&context.config)?, context, earlier)
+            .await
     }
 
-    async fn missing_since(
+    async fn find_missing_since(
         &self,
         savepoint: &SourceCheckpoint,
         now: &SourceCheckpoint,
     ) -> Result<Option<String>> {
-        self.find_missing_since(T::Settings::from_config(&savepoint.0.config)?, savepoint, now).await
+        TypedSource::find_missing_since(self, T::Settings::from_config(&savepoint.0.config)?, savepoint, now)
+            .await
     }
 
-    async fn move_to_start(&self, context: &SourceContext) -> Result<Option<Vec<crate::source::MovedSplit>>> {
-        self.positions_at_start(T::Settings::from_config(&context.config)?, context).await
+    async fn positions_at_start(
+        &self,
+        context: &SourceContext,
+    ) -> Result<Option<Vec<crate::source::MovedSplit>>> {
+        TypedSource::positions_at_start(self, T::Settings::from_config(&context.config)?, context).await
     }
 
     fn start_settings(&self) -> &'static [&'static str] {
-        self.settings_of_first_start()
+        TypedSource::start_settings(self)
     }
 
     fn alters_rows(&self, setting: &str) -> bool {
         !T::Settings::table(Role::Source).operational.contains(&setting)
     }
 
-    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
-        self.test_connection(&T::Settings::from_config(&request.config)?, request).await
+    async fn test_connection(&self, request: &DiscoverRequest) -> Result<Probe> {
+        TypedSource::test_connection(self, &T::Settings::from_config(&request.config)?, request).await
     }
 
-    fn rereader(&self, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
-        self.replay_decoder(T::Settings::from_config(&context.config)?, context, split)
+    fn replay_decoder(&self, context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
+        TypedSource::replay_decoder(self, T::Settings::from_config(&context.config)?, context, split)
     }
 
-    async fn read_again(
+    async fn read_records_again(
         &self,
         context: &SourceContext,
         split: &str,
@@ -372,11 +353,11 @@ impl<T: TypedSource> SourceConnector for T {
         unchanged_since_us: i64,
         take: &mut (dyn FnMut(Batch) + Send),
     ) -> Result<()> {
-        self.read_records_again(context, split, positions, unchanged_since_us, take).await
+        TypedSource::read_records_again(self, context, split, positions, unchanged_since_us, take).await
     }
 
-    async fn open_dry_run(&self, context: SourceContext) -> Result<Box<dyn Source>> {
-        self.open_read_only(T::Settings::from_config(&context.config)?, context).await
+    async fn open_read_only(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+        TypedSource::open_read_only(self, T::Settings::from_config(&context.config)?, context).await
     }
 
     async fn open(&self, context: SourceContext, saved: Option<SavedRecords>) -> Result<Box<dyn Source>> {
@@ -386,9 +367,4 @@ impl<T: TypedSource> SourceConnector for T {
             None => TypedSource::open(self, settings, context).await,
         }
     }
-}
-
-/// Invalid settings give the default here; `discover` reports them.
-fn input<T: TypedSource>(source: &T, config: &Value) -> InputInfo {
-    T::Settings::from_config(config).map(|settings| source.input(&settings)).unwrap_or_default()
 }

@@ -54,12 +54,15 @@ fn a_typed_sink_answers_the_planner() {
     let (sink, config): (&dyn SinkConnector, _) = (&Table, json!({"name": "t"}));
     assert_eq!((sink.spec().name, sink.delivery(&config)), ("table", Delivery::AtLeastOnce));
     assert_eq!((sink.alters_rows("name"), sink.alters_rows("key")), (false, true));
-    assert_eq!(sink.keeps_together(&config), ["id"]);
-    assert_eq!((sink.target(&config), sink.destination(&config)), (config.clone(), Some("t".to_owned())));
+    assert_eq!(sink.target_info(&config).key_columns, ["id"]);
+    assert_eq!(
+        (sink.target(&config), sink.target_info(&config).description),
+        (config.clone(), Some("t".to_owned()))
+    );
     assert_eq!(sink.for_replay(config.clone()), json!({"name": "t", "key": []}));
     let parts = [Mode::Job, Mode::Streaming].map(|mode| sink.unfinished_place(&config, mode));
     assert_eq!(parts, [Some("in parts"), None]);
-    assert_eq!(sink.memory_estimate(&config).bytes, 7);
+    assert_eq!(sink.target_info(&config).memory_estimate.bytes, 7);
     let schema = Arc::new(arrow_schema::Schema::empty());
-    assert_eq!(sink.check(&json!({}), &schema, Mode::Job).unwrap_err().code(), "settings-invalid");
+    assert_eq!(sink.check_schema(&json!({}), &schema, Mode::Job).unwrap_err().code(), "settings-invalid");
 }

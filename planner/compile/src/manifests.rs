@@ -358,7 +358,7 @@ async fn discover(job: &Job<'_>, declared: &Declared) -> Catalog {
     }
     for (connector, request) in wanted.lookups {
         let Some(lookup) = registry.lookups.get(connector.as_str()) else { continue };
-        match lookup.discover_with_warnings(&request).await {
+        match lookup.examine(&request).await {
             Ok((schema, warnings)) => {
                 catalog.lookups.insert(request.name.to_string(), schema);
                 catalog.warnings.insert(Catalog::lookup_key(&request.name), warnings);

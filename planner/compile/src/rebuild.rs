@@ -131,7 +131,9 @@ pub(crate) async fn interrupted(
 fn writes_single_files(plan: &Plan, registry: &Registry) -> bool {
     plan.sinks().all(|(node, sink)| {
         let connector = registry.sinks.get(sink.connector.as_str());
-        connector.and_then(|of| of.product(&sink.config, &node.schema, plan.mode)).is_some_and(|of| of.only)
+        connector
+            .and_then(|of| of.output_info(&sink.config, &node.schema, plan.mode).product)
+            .is_some_and(|of| of.only)
     })
 }
 

@@ -204,7 +204,7 @@ async fn gather_writers(
         let Some(place) = destination(connector.as_ref(), sink) else { continue };
         let mut others = same_route(targets.registry, &outline, sink, earlier);
         let mut writers = connector.writers(&sink.config).await;
-        let product = connector.product(&sink.config, &node.schema, plan.mode);
+        let product = connector.output_info(&sink.config, &node.schema, plan.mode).product;
         if is_new && writers.is_empty() && product.is_some() {
             match ask(time_left(), other_sinks(targets, plan, (node, sink))).await {
                 Answer::Given(names) => writers.extend(names.into_iter().map(|name| (id.clone(), name))),
@@ -255,7 +255,7 @@ fn is_renamed(registry: &Registry, objects: &Objects, id: &PipelineId, ours: &Ou
         objects.are_instances(id, &other.pipeline) || objects.pipelines().contains(&other.pipeline);
     let reads_again = other.nodes.iter().any(|node| match &node.input {
         NodeInput::Source(source) => {
-            registry.sources.get(source.connector.as_str()).is_some_and(|c| c.can_read_again(&source.config))
+            registry.sources.get(source.connector.as_str()).is_some_and(|c| c.is_rereadable(&source.config))
         }
         NodeInput::Edges => false,
     });
@@ -336,7 +336,7 @@ async fn last_plan(
 fn destination(connector: &dyn SinkConnector, sink: &SinkPlan) -> Option<String> {
     let has_address = connector.spec().fields.iter().any(|field| field.required);
     let unnamed = || has_address.then(|| format!("the target of the sink {}", sink.name));
-    connector.destination(&sink.config).or_else(unnamed)
+    connector.target_info(&sink.config).description.or_else(unnamed)
 }
 
 /// The earlier pipelines that share a source with this plan and wrote to this sink's target. Each comes with this sink, under the name

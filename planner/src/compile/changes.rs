@@ -33,9 +33,11 @@ type Tables = BTreeSet<String>;
 pub(super) fn is_stream(vertex: &Vertex, graph: &Graph, catalog: &Catalog) -> bool {
     let Kind::Source(source) = vertex.kind else { return false };
     let Some(def) = &graph.sources[source].connector else { return false };
-    catalog.registry.sources.get(def.name.as_str()).is_some_and(|connector| match connector.replica() {
-        Some(replica) => replica.reads_changes(&def.config),
-        None => connector.states_columns() && vertex.schema.index_of(LSN).is_ok(),
+    catalog.registry.sources.get(def.name.as_str()).is_some_and(|connector| {
+        match connector.replica_support() {
+            Some(replica) => replica.reads_changes(&def.config),
+            None => connector.capabilities().schema_from_catalog && vertex.schema.index_of(LSN).is_ok(),
+        }
     })
 }
 
@@ -189,7 +191,7 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
         let is_unread = !reached.iter().any(|node| reads_kind(plan, plan.node(*node)));
         let NodeInput::Source(source) = &mut plan.nodes[at].input else { continue };
         let replica =
-            registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica());
+            registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica_support());
         if only_tables && is_unread && replica.is_some_and(|of| of.marks_rejected(&source.config)) {
             SchemaFact::KEEPS_REJECTED.declare(Arc::make_mut(&mut source.full_schema));
         }

@@ -130,7 +130,7 @@ pub(super) fn store(plan: &mut Plan, flow: &[Vertex], graph: &Graph, catalog: &C
         let mut own = common;
         own.has_retractions = inputs.iter().any(|port| flow[port.from].has_changes);
         own.has_one_log = matches!(Vec::from_iter(sources)[..], [only]
-            if catalog.registry.sources.get(only.name.as_str()).and_then(|of| of.replica()).is_some_and(|of| of.has_one_log()));
+            if catalog.registry.sources.get(only.name.as_str()).and_then(|of| of.replica_support()).is_some_and(|of| of.has_one_log()));
         step.op.set(Incremental::SETTING, own);
     }
 }
@@ -174,7 +174,7 @@ fn version(plan: &Plan, catalog: &Catalog) -> i64 {
             .filter(|edge| !edge.carries_dead_letters())
             .filter_map(|edge| plan.node(edge.to).sink());
         parts.extend(sinks.filter_map(|sink| {
-            catalog.registry.sinks.get(sink.connector.as_str())?.destination(&sink.config)
+            catalog.registry.sinks.get(sink.connector.as_str())?.target_info(&sink.config).description
         }));
     }
     // JSON clients read it exactly.

@@ -15,7 +15,7 @@ use crate::graph::Graph;
 pub(crate) fn keys(graph: &Graph, catalog: &Catalog, sink: usize) -> Vec<String> {
     let Some(def) = &graph.sinks[sink].def.connector else { return Vec::new() };
     let connector = catalog.registry.sinks.get(def.name.as_str());
-    connector.map(|connector| connector.keeps_together(&def.config)).unwrap_or_default()
+    connector.map(|connector| connector.target_info(&def.config).key_columns).unwrap_or_default()
 }
 
 /// Like [`keys`], for rows with this schema.
@@ -27,14 +27,18 @@ pub(crate) fn partitioning(
 ) -> Vec<String> {
     let def = graph.sinks[sink].def.connector.as_ref();
     def.and_then(|def| {
-        catalog.registry.sinks.get(def.name.as_str())?.replica()?.ordered_by(&def.config, schema)
+        catalog.registry.sinks.get(def.name.as_str())?.replica_support()?.ordered_by(&def.config, schema)
     })
     .unwrap_or_else(|| keys(graph, catalog, sink))
 }
 
 fn is_serial(graph: &Graph, catalog: &Catalog, sink: usize) -> bool {
     let Some(def) = &graph.sinks[sink].def.connector else { return false };
-    catalog.registry.sinks.get(def.name.as_str()).is_some_and(|connector| connector.is_serial(&def.config))
+    catalog
+        .registry
+        .sinks
+        .get(def.name.as_str())
+        .is_some_and(|connector| connector.target_info(&def.config).serial)
 }
 
 fn inherits_keys(sink: &Vertex) -> bool {
@@ -45,7 +49,7 @@ fn inherits_keys(sink: &Vertex) -> bool {
 fn scatters(graph: &Graph, catalog: &Catalog, source: usize) -> bool {
     let def = &graph.sources[source];
     let connector = def.connector.as_ref().and_then(|def| catalog.registry.sources.get(def.name.as_str()));
-    connector.is_some_and(|connector| connector.scatters_keys())
+    connector.is_some_and(|connector| connector.capabilities().spreads_keys)
 }
 
 /// Gives one subtask to a watched folder whose watermark closes windows. With more, one that has no new file would

@@ -179,7 +179,9 @@ pub(crate) fn source(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
     });
     let connector = connector(cx, node, &tables::SOURCE_ALL, Role::Source);
     let offers_tables = |def: &ConnectorDef| {
-        cx.registry.sources[def.name.as_str()].replica().is_some_and(|of| of.offers_tables(&def.config))
+        cx.registry.sources[def.name.as_str()]
+            .replica_support()
+            .is_some_and(|of| of.offers_tables(&def.config))
     };
     SourceDef {
         offers_tables: connector.as_ref().is_some_and(offers_tables),

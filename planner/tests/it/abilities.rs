@@ -77,7 +77,7 @@ impl SourceConnector for Shelf {
     fn descriptor(&self) -> Descriptor {
         descriptor()
     }
-    fn can_read_again(&self, _: &Value) -> bool {
+    fn is_rereadable(&self, _: &Value) -> bool {
         true
     }
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
@@ -99,10 +99,10 @@ impl SinkConnector for Shelf {
     fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
-    fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
-    fn rebuild_support(&self, _: &Value) -> Support {
+    fn rebuilds(&self, _: &Value) -> Support {
         Support::Target
     }
     async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {

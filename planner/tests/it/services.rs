@@ -80,7 +80,7 @@ impl SinkConnector for Service {
     fn delivery(&self, config: &Value) -> Delivery {
         if config["ledger"] == true { Delivery::ExactlyOnce } else { Delivery::AtLeastOnce }
     }
-    fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
     async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {

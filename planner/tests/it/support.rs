@@ -10,7 +10,9 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode, NodeInput, Partition, Plan, Port};
 use conveyor_model::rebuild::Support;
-use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext, Staging};
+use conveyor_model::sink::{
+    Committer, OutputInfo, Product, Sink, SinkConnector, SinkContext, Staging, TargetInfo,
+};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext, Survival,
 };
@@ -82,12 +84,12 @@ impl SourceConnector for Fake {
     fn spec(&self) -> &'static ConnectorSpec {
         self.0
     }
-    fn reads(&self, config: &serde_json::Value, product: &str) -> bool {
+    fn reads_product(&self, config: &serde_json::Value, product: &str) -> bool {
         config["path"].as_str().is_some_and(|path| product.starts_with(path))
     }
-    fn positions_after(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
+    fn positions_after_edit(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
         match before["multiline"] == after["multiline"] {
-            true => NoWord.positions_after(before, after),
+            true => NoWord.positions_after_edit(before, after),
             false => Survival::Partly("large files wait".to_owned()),
         }
     }
@@ -101,7 +103,7 @@ impl SourceConnector for Fake {
 
 #[async_trait]
 impl SinkConnector for Fake {
-    fn routing_setting(&self) -> Option<&'static str> {
+    fn routes_by(&self) -> Option<&'static str> {
         Some("partitionBy")
     }
 
@@ -111,7 +113,7 @@ impl SinkConnector for Fake {
     fn delivery(&self, _: &serde_json::Value) -> Delivery {
         self.1
     }
-    fn check(&self, config: &serde_json::Value, schema: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, config: &serde_json::Value, schema: &SchemaRef, _: Mode) -> Result<()> {
         let columns = config["partitionBy"].as_array().cloned().unwrap_or_default();
         match columns.iter().filter_map(|c| c.as_str()).find(|c| schema.field_with_name(c).is_err()) {
             Some(missing) => Err(Error::bad_input(
@@ -122,30 +124,28 @@ impl SinkConnector for Fake {
             None => Ok(()),
         }
     }
-    fn product(&self, config: &serde_json::Value, _: &SchemaRef, _: Mode) -> Option<Product> {
-        let name = config["path"].as_str()?.to_owned();
-        Some(Product { only: name.contains('.'), name })
+    fn target_info(&self, config: &serde_json::Value) -> TargetInfo {
+        TargetInfo {
+            key_columns: config["options"]["key"].as_str().map(str::to_owned).into_iter().collect(),
+            serial: config["options"]["order"] == "all",
+            ..TargetInfo::default()
+        }
     }
-    fn keeps_together(&self, config: &serde_json::Value) -> Vec<String> {
-        config["options"]["key"].as_str().map(str::to_owned).into_iter().collect()
-    }
-    fn rebuild_support(&self, config: &serde_json::Value) -> Support {
-        if config["options"]["existing"] == "replace" { Support::Target } else { Support::Never }
-    }
-    fn is_serial(&self, config: &serde_json::Value) -> bool {
-        config["options"]["order"] == "all"
-    }
-    fn unfinished(
-        &self,
-        config: &serde_json::Value,
-        schema: &SchemaRef,
-        _: Mode,
-    ) -> Option<serde_json::Value> {
+
+    fn output_info(&self, config: &serde_json::Value, schema: &SchemaRef, _: Mode) -> OutputInfo {
+        let path = config["path"].as_str();
         let columns: Vec<_> = schema.fields().iter().map(|field| field.name().clone()).collect();
-        config["path"]
-            .as_str()
-            .filter(|path| path.contains('.'))
-            .map(|path| serde_json::json!([path, columns]))
+        OutputInfo {
+            product: path.map(|path| Product { name: path.to_owned(), only: path.contains('.') }),
+            parts_layout: path
+                .filter(|path| path.contains('.'))
+                .map(|path| serde_json::json!([path, columns])),
+            ..OutputInfo::default()
+        }
+    }
+
+    fn rebuilds(&self, config: &serde_json::Value) -> Support {
+        if config["options"]["existing"] == "replace" { Support::Target } else { Support::Never }
     }
     async fn open(&self, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         not_here()

@@ -8,7 +8,8 @@ use conveyor_model::Result;
 use conveyor_model::connector::ConnectorSpec;
 use conveyor_model::plan::{NodeInput, Plan};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceConnector, SourceContext,
+    DiscoverRequest, Discovered, Pushdown, SavedRecords, Source, SourceCapabilities, SourceConnector,
+    SourceContext,
 };
 use conveyor_planner::lineage::Lineage;
 use conveyor_planner::{GraphFormat, ObjectKind, Options, PlanDiff, StateVerdict};
@@ -119,12 +120,10 @@ impl SourceConnector for Demanding {
     fn spec(&self) -> &'static ConnectorSpec {
         registry().sources["file"].spec()
     }
-    fn scatters_keys(&self) -> bool {
-        true
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities { spreads_keys: true, schema_from_catalog: true, ..SourceCapabilities::default() }
     }
-    fn states_columns(&self) -> bool {
-        true
-    }
+
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
         not_here()
     }

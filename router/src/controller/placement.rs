@@ -41,7 +41,7 @@ impl Controller {
         let grouped = |node: &Node| {
             let NodeInput::Source(source) = &node.input else { return false };
             let connector = registry.sources.get(source.connector.as_str());
-            connector.is_some_and(|connector| connector.needs_one_process(&source.config, plan.mode))
+            connector.is_some_and(|connector| connector.shares_memory(&source.config, plan.mode))
         };
         // Each round adds a new pair of one of the plan's sources and another's port, so the loop ends.
         let mut conflicts = Vec::new();

@@ -13,9 +13,12 @@ use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::service::ServiceRef;
-use conveyor_model::sink::{Committer, Held, Product, SinkConnector, SinkContext, SinkRequest, Staging};
+use conveyor_model::sink::{
+    Committer, OutputInfo, SinkConnector, SinkContext, SinkRequest, Staging, TargetInfo,
+};
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, SavedRecords, Source, SourceConnector, SourceContext, Survival,
+    DiscoverRequest, Discovered, Examined, InputInfo, SavedRecords, Source, SourceCapabilities,
+    SourceConnector, SourceContext, Survival,
 };
 use conveyor_model::transform::{
     Described, Transform, TransformConnector, TransformContext, TransformRequest,
@@ -94,17 +97,15 @@ impl SourceConnector for Proxy<dyn SourceConnector> {
         fn spec() -> &'static ConnectorSpec;
         fn descriptor() -> Descriptor;
         fn service(config: &Value) -> Option<ServiceRef>;
-        fn reads(config: &Value, product: &str) -> bool;
-        fn states_columns() -> bool;
-        fn reads_by_name(config: &Value) -> bool;
-        fn scatters_keys() -> bool;
-        fn needs_one_process(config: &Value, mode: Mode) -> bool;
-        fn listens_on(config: &Value) -> Option<std::net::SocketAddr>;
-        fn shares_port(config: &Value) -> Option<conveyor_model::listen::PortShare>;
+        fn capabilities() -> SourceCapabilities;
+        fn input(config: &Value) -> InputInfo;
+        fn reads_product(config: &Value, product: &str) -> bool;
+        fn shares_memory(config: &Value, mode: Mode) -> bool;
+        fn listen_address(config: &Value) -> Option<std::net::SocketAddr>;
+        fn port_share(config: &Value) -> Option<conveyor_model::listen::PortShare>;
         fn inferred_settings() -> &'static [&'static str];
-        fn place(config: &Value) -> Value;
-        fn positions_after(before: &Value, after: &Value) -> Survival;
-        fn can_read_again(config: &Value) -> bool;
+        fn positions_after_edit(before: &Value, after: &Value) -> Survival;
+        fn is_rereadable(config: &Value) -> bool;
         fn alters_rows(setting: &str) -> bool;
         fn settings_needing_upgrade(config: &Value) -> Vec<String>;
     }
@@ -157,10 +158,10 @@ impl LookupConnector for Proxy<dyn LookupConnector> {
     }
 
     async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
-        Ok(self.discover_with_warnings(request).await?.0)
+        Ok(self.examine(request).await?.0)
     }
 
-    async fn discover_with_warnings(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
+    async fn examine(&self, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
         let service = self.inner.service(&request.config);
         ask(&self.leader, self.inner.spec(), service, Request::Lookup(request.clone())).await
     }
@@ -178,21 +179,13 @@ impl SinkConnector for Proxy<dyn SinkConnector> {
         fn service(config: &Value) -> Option<ServiceRef>;
         fn delivery(config: &Value) -> Delivery;
         fn writes_at_commit(config: &Value, delivery: Delivery) -> bool;
-        fn check(config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
-        fn routing_setting() -> Option<&'static str>;
+        fn check_schema(config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()>;
+        fn routes_by() -> Option<&'static str>;
         fn likely_mistakes(config: &Value, schema: &SchemaRef) -> Vec<String>;
-        fn keeps_together(config: &Value) -> Vec<String>;
-        fn is_serial(config: &Value) -> bool;
-        fn product(config: &Value, schema: &SchemaRef, mode: Mode) -> Option<Product>;
-        fn unfinished(config: &Value, schema: &SchemaRef, mode: Mode) -> Option<Value>;
-        fn unfinished_place(config: &Value, mode: Mode) -> Option<&'static str>;
-        fn target(config: &Value) -> Value;
+        fn target_info(config: &Value) -> TargetInfo;
+        fn output_info(config: &Value, schema: &SchemaRef, mode: Mode) -> OutputInfo;
         fn same_target(one: &Value, other: &Value) -> bool;
-        fn destination(config: &Value) -> Option<String>;
         fn alters_rows(setting: &str) -> bool;
-        fn for_replay(config: Value) -> Value;
-        fn writes_types(config: &Value, schema: &SchemaRef, mode: Mode) -> bool;
-        fn memory_estimate(config: &Value) -> Held;
         fn settings_needing_upgrade(config: &Value) -> Vec<String>;
     }
 

@@ -196,9 +196,11 @@ impl Control {
 
     fn reads_stdin(&self, plan: &Plan) -> bool {
         plan.nodes.iter().any(|node| match &node.input {
-            NodeInput::Source(source) => {
-                self.connectors().sources.get(source.connector.as_str()).is_some_and(|c| c.takes_stdin())
-            }
+            NodeInput::Source(source) => self
+                .connectors()
+                .sources
+                .get(source.connector.as_str())
+                .is_some_and(|c| c.capabilities().reads_stdin),
             NodeInput::Edges => false,
         })
     }

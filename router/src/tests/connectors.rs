@@ -71,7 +71,7 @@ impl SinkConnector for Out {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _: &serde_json::Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &serde_json::Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
 

@@ -70,7 +70,7 @@ fn reads(plan: &Plan, progress: Progress) -> Option<String> {
 fn writes(plan: &Plan, registry: &Registry) -> Option<String> {
     let targets = plan.sinks().map(|(_, sink)| {
         let connector = registry.sinks.get(sink.connector.as_str());
-        let destination = connector.and_then(|connector| connector.destination(&sink.config));
+        let destination = connector.and_then(|connector| connector.target_info(&sink.config).description);
         destination.unwrap_or_else(|| named(&sink.name, &sink.connector))
     });
     Some(format!("It writes to {}.", list(targets)?))

@@ -133,8 +133,9 @@ impl Accepted {
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
             if held.rows + held.gone == 0 && written > 0 {
                 // The total includes rows that went to earlier targets of the sink.
-                let place =
-                    |of: &SinkPlan| targets.registry.sinks.get(&*of.connector)?.destination(&of.config);
+                let place = |of: &SinkPlan| {
+                    targets.registry.sinks.get(&*of.connector)?.target_info(&of.config).description
+                };
                 let earlier = join_all(state.plans.iter().map(|version| data.store.get_plan(&version.plan)));
                 if earlier.await.iter().flatten().filter_map(sink).any(|old| place(&old) != place(&now)) {
                     continue;
@@ -148,7 +149,7 @@ impl Accepted {
                         .registry
                         .sources
                         .get(&*of.connector)
-                        .is_none_or(|connector| connector.can_read_again(&of.config))
+                        .is_none_or(|connector| connector.is_rereadable(&of.config))
                 });
                 self.effects.missing.push(Output { node, held, is_rereadable });
             }

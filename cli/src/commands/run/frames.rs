@@ -56,7 +56,7 @@ pub(crate) async fn load(
     let zone = loaded.compiled.first().and_then(|only| only.plan.facts().zone);
     for node in loaded.compiled.iter().flat_map(|compiled| &compiled.plan.nodes) {
         if let NodeInput::Source(source) = &node.input
-            && !registry.sources[source.connector.as_str()].can_read_again(&source.config)
+            && !registry.sources[source.connector.as_str()].is_rereadable(&source.config)
         {
             let why = "this source cannot be read again, so a run that keeps no progress would lose its rows";
             return Err(refuse(why, "give it a frame in `inputs`, or run without frames")

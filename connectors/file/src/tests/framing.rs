@@ -224,7 +224,7 @@ async fn a_replayed_record_has_the_name_and_time_of_its_file() {
     fs::remove_file(file).unwrap();
     let bad = &read.rejected[0];
     assert_eq!(bad.bytes, "\u{feff}#modified 1970-01-01T00:01:00Z\n{\"n\":1".as_bytes());
-    let mut reader = connector.rereader(&context, &bad.row.split).unwrap();
+    let mut reader = connector.replay_decoder(&context, &bad.row.split).unwrap();
     assert_eq!(reader.reread(&bad.bytes.clone().into()).unwrap().rejected[0].1, bad.bytes);
     assert_eq!(show(&reader.reread(&[&bad.bytes[..], b"}"].concat().into()).unwrap().rows), row);
 }

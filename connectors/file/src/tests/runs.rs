@@ -116,7 +116,7 @@ async fn formulas_are_escaped_only_for_spreadsheets() {
     }
     let other = json!({"path": "out/x.parquet", "spreadsheet": true});
     assert_eq!(
-        FileSinkConnector::default().check(&other, &all.schema(), Mode::Job).unwrap_err().code(),
+        FileSinkConnector::default().check_schema(&other, &all.schema(), Mode::Job).unwrap_err().code(),
         "setting-value"
     );
 }

@@ -119,7 +119,7 @@ fn impossible_settings_are_refused_with_a_way_out() {
     let sink = FileSinkConnector::default();
     let schema = rows(0, 1).schema();
     let code = |config: Value, mode| {
-        let error = sink.check(&config, &schema, mode).unwrap_err();
+        let error = sink.check_schema(&config, &schema, mode).unwrap_err();
         assert!(!error.message().is_empty());
         error.code()
     };
@@ -138,7 +138,9 @@ fn impossible_settings_are_refused_with_a_way_out() {
         code(json!({"path": "out", "format": "parquet", "compression": "gzip"}), Mode::Job),
         "compression-not-possible"
     );
-    assert!(sink.check(&json!({"path": "out", "format": "parquet"}), &schema, Mode::Streaming).is_ok());
+    assert!(
+        sink.check_schema(&json!({"path": "out", "format": "parquet"}), &schema, Mode::Streaming).is_ok()
+    );
 }
 
 #[tokio::test]

@@ -291,7 +291,7 @@ async fn check_at_least_once(case: &SinkCase) {
 
 /// Committed, repeated, aborted and lost epochs in two subtasks, and a successor that resumes.
 async fn check_blind(case: &SinkCase) {
-    let checked = case.connector.check(&case.config, &case.rows[0].schema(), case.mode);
+    let checked = case.connector.check_schema(&case.config, &case.rows[0].schema(), case.mode);
     checked.unwrap_or_else(|e| panic!("the settings are refused: {e}"));
     let mut committed = None;
     for incarnation in 1..=2 {

@@ -49,7 +49,7 @@ async fn source_context(endpoint: &str, restore: Positions) -> SourceContext {
         keeps_other_fields: false,
         queried_tables: Vec::new(),
     };
-    let examined = grpc().examine(&request, &Positions::new()).await.unwrap();
+    let examined = SourceConnector::examine(&*grpc(), &request, &Positions::new()).await.unwrap();
     let schema = examined.discovered.schema;
     SourceContext {
         pipeline: PipelineId::new("default", "test"),
@@ -162,7 +162,7 @@ async fn failure(mut source: Box<dyn Source>) -> &'static str {
 async fn a_rejected_record_is_replayed_only_once_it_is_corrected() {
     let fake = Fake::new("source", &rows(0, 0).project(&[0]).unwrap());
     let context = source_context(&fake.serve().await, Positions::new()).await;
-    let mut reader = grpc().rereader(&context, "default").unwrap();
+    let mut reader = grpc().replay_decoder(&context, "default").unwrap();
     let read = reader.reread(&r#"{"correctedRow": {"id": 5}}"#.into()).unwrap();
     assert_eq!((ids(&read.rows), read.rejected.len()), (&[5][..], 0));
     for record in ["5;x", r#"{"id": 5}"#, r#"[{"id": 5}]"#, r#"{"correctedRow": {"id": "x"}}"#] {
@@ -217,7 +217,7 @@ async fn a_lookup_asks_for_a_limited_number_of_keys_at_a_time() {
     let request =
         LookupRequest { name: "table".into(), config, declared: Vec::new(), projection: Vec::new() };
     assert_eq!(LookupConnector::discover(&*grpc(), &request).await.unwrap(), rows(0, 0).schema());
-    let table = grpc().keyed(&request, &["id".to_owned()]).await.unwrap().unwrap();
+    let table = grpc().open_keyed(&request, &["id".to_owned()]).await.unwrap().unwrap();
     assert_eq!(table.find(&rows(5, 3).project(&[0]).unwrap()).await.unwrap(), [rows(5, 1), rows(7, 1)]);
     assert_eq!(fake.state.lock().rows.iter().map(RecordBatch::num_rows).collect::<Vec<_>>(), [2, 1]);
 }
@@ -305,7 +305,7 @@ async fn a_sinks_exception_costs_only_the_row_that_causes_it() {
     assert_eq!(context.delivery, Delivery::AtLeastOnce);
     let mut moved = context.config.clone();
     moved["endpoint"] = Value::from("elsewhere:1");
-    assert_eq!(grpc().target(&moved), grpc().target(&context.config));
+    assert_eq!(grpc().target_info(&moved).identity, grpc().target_info(&context.config).identity);
     let mut sink =
         SinkConnector::open(&*grpc(), context, Arc::new(conveyor_model::sink::NoStaging)).await.unwrap();
     let origin = Origin::new("in".into(), "split".into(), RowIds::Range { start: 0, len: 8 });

@@ -7,7 +7,7 @@ use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Descriptor, Registry};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::Support;
-use conveyor_model::sink::SinkConnector;
+use conveyor_model::sink::{SinkConnector, TargetInfo};
 use serde_json::Value;
 
 /// The connectors to plan a dry run with. Planning would otherwise start or call the services of sinks.
@@ -32,31 +32,28 @@ impl SinkConnector for Offline {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
-        self.0.check(config, schema, mode)
+    fn check_schema(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
+        self.0.check_schema(config, schema, mode)
     }
 
-    fn rebuild_support(&self, config: &Value) -> Support {
-        self.0.rebuild_support(config)
+    fn rebuilds(&self, config: &Value) -> Support {
+        self.0.rebuilds(config)
     }
 
-    fn target(&self, config: &Value) -> Value {
-        self.0.target(config)
+    fn target_info(&self, config: &Value) -> TargetInfo {
+        let TargetInfo { identity, key_columns, .. } = self.0.target_info(config);
+        TargetInfo { identity, key_columns, ..TargetInfo::default() }
     }
 
     fn template_settings(&self) -> &'static [&'static str] {
         self.0.template_settings()
     }
 
-    fn routing_setting(&self) -> Option<&'static str> {
-        self.0.routing_setting()
+    fn routes_by(&self) -> Option<&'static str> {
+        self.0.routes_by()
     }
 
     fn likely_mistakes(&self, config: &Value, schema: &SchemaRef) -> Vec<String> {
         self.0.likely_mistakes(config, schema)
-    }
-
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        self.0.keeps_together(config)
     }
 }

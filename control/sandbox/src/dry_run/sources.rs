@@ -70,7 +70,7 @@ impl SourceConnector for Sampled {
         // A sample must not wait for the end of a transaction or read tables again.
         let Usage { upserts, feeds_versions, first_event_time, .. } = context.usage;
         let usage = Usage { upserts, feeds_versions, first_event_time, ..Usage::default() };
-        let source = self.connector.open_dry_run(SourceContext { usage, ..context }).await?;
+        let source = self.connector.open_read_only(SourceContext { usage, ..context }).await?;
         Ok(Box::new(Reader { source, name, of: self.clone(), records: 0, is_cut: false, idle_since: None }))
     }
 }

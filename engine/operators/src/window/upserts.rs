@@ -69,7 +69,7 @@ impl Upserts {
                 continue;
             };
             let pure = &steps[..steps.iter().take_while(|step| can_repeat(step, context)).count()];
-            let key = connector.keeps_together(&sink.config);
+            let key = connector.target_info(&sink.config).key_columns;
             let has_key =
                 first.op.keyword() != Aggregate::KEYWORD && pure.len() == steps.len() && !key.is_empty();
             if has_key || pure.iter().any(|step| !matches!(step.op, Op::Project { .. } | Op::Compute { .. }))

@@ -80,9 +80,9 @@ async fn first_loss(checks: &Checks<'_>, request: Request<'_>, sink: &Node) -> R
         let source = successor(read, plan, registry).unwrap_or(read);
         let (context, mut earlier) = saved(checks, &manifest, before.mode, node, source).await?;
         earlier.is_single_run = is_single_run(state, &before);
-        let found = match connector.can_read_again(&read.config) {
+        let found = match connector.is_rereadable(&read.config) {
             _ if earlier.rows == 0 => None,
-            true => connector.missing_input(&context, &earlier).await?,
+            true => connector.find_missing_input(&context, &earlier).await?,
             false => Some("it delivers each row only once".to_owned()),
         };
         if let Some(what) = found {
@@ -107,13 +107,13 @@ async fn is_complete(checks: &Checks<'_>, request: Request<'_>, sink: &Node) -> 
             return Ok(false);
         };
         let can_tell = connector.descriptor().abilities.finds_all_missing_input;
-        if !can_tell(&source.config) || !connector.can_read_again(&source.config) {
+        if !can_tell(&source.config) || !connector.is_rereadable(&source.config) {
             return Ok(false);
         }
         let (context, mut earlier) = saved(checks, &manifest, before.mode, node, source).await?;
         earlier.is_single_run = is_single_run(state, &before);
         earlier.must_be_unchanged = true;
-        if earlier.rows > 0 && connector.missing_input(&context, &earlier).await?.is_some() {
+        if earlier.rows > 0 && connector.find_missing_input(&context, &earlier).await?.is_some() {
             return Ok(false);
         }
     }
@@ -137,7 +137,7 @@ fn continues(was: &SourcePlan, now: &SourcePlan, registry: &Registry) -> bool {
     let Some(connector) = registry.sources.get(was.connector.as_str()) else { return false };
     now.name == was.name
         && now.connector == was.connector
-        && !matches!(connector.positions_after(&was.config, &now.config), Survival::Lost(_))
+        && !matches!(connector.positions_after_edit(&was.config, &now.config), Survival::Lost(_))
 }
 
 /// The source of `plan` that takes over the positions of `was`.

@@ -70,7 +70,8 @@ impl Request<'_> {
 
     /// The sink's target, for messages.
     pub(super) fn place(&self, sink: &SinkPlan) -> String {
-        let destination = self.connector(sink).and_then(|connector| connector.destination(&sink.config));
+        let destination =
+            self.connector(sink).and_then(|connector| connector.target_info(&sink.config).description);
         destination.unwrap_or_else(|| sink.name.clone())
     }
 

@@ -13,8 +13,8 @@ use conveyor_model::rebuild::{Claim, Clearable, Receipt, Replacement, Support};
 use conveyor_model::results::ResultEpoch;
 use conveyor_model::runs::WriteMode;
 use conveyor_model::sink::{
-    Committer, CommitterAbilities, Countable, Holdings, Product, Rebuildable, Resettable, ResultTarget,
-    SinkConnector, SinkContext, Staging,
+    Committer, CommitterAbilities, Countable, Holdings, OutputInfo, Product, Rebuildable, Resettable,
+    ResultTarget, SinkConnector, SinkContext, Staging, TargetInfo,
 };
 use conveyor_model::source::{
     DiscoverRequest, Discovered, EarlierInput, Pushdown, SavedRecords, Source, SourceCheckpoint,
@@ -102,7 +102,7 @@ impl SourceConnector for Origin {
         Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes: Vec::new() })
     }
 
-    fn can_read_again(&self, _: &Value) -> bool {
+    fn is_rereadable(&self, _: &Value) -> bool {
         !self.delivers_once
     }
 
@@ -110,13 +110,13 @@ impl SourceConnector for Origin {
         Some(self.missing.clone().unwrap_or_else(|| "complete".to_owned()))
     }
 
-    async fn missing_input(&self, _: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {
+    async fn find_missing_input(&self, _: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {
         let corrected =
             (self.is_corrected && earlier.must_be_unchanged).then(|| "a.csv has changed".to_owned());
         self.health.answer(self.missing.clone().or(corrected)).await
     }
 
-    async fn missing_since(&self, _: &SourceCheckpoint, _: &SourceCheckpoint) -> Result<Option<String>> {
+    async fn find_missing_since(&self, _: &SourceCheckpoint, _: &SourceCheckpoint) -> Result<Option<String>> {
         self.health.answer(self.missing.clone()).await
     }
 
@@ -177,37 +177,37 @@ impl SinkConnector for Target {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
 
-    fn target(&self, config: &Value) -> Value {
-        json!([config["url"], config["path"]])
+    fn target_info(&self, config: &Value) -> TargetInfo {
+        TargetInfo {
+            identity: Some(json!([config["url"], config["path"]])),
+            description: config["path"].as_str().map(str::to_owned),
+            key_columns: serde_json::from_value(config["key"].clone()).unwrap_or_default(),
+            ..TargetInfo::default()
+        }
     }
 
-    fn product(&self, config: &Value, _: &SchemaRef, _: Mode) -> Option<Product> {
-        Some(Product { name: self.destination(config)?, only: false })
-    }
-
-    fn destination(&self, config: &Value) -> Option<String> {
-        config["path"].as_str().map(str::to_owned)
-    }
-
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        serde_json::from_value(config["key"].clone()).unwrap_or_default()
+    fn output_info(&self, config: &Value, _: &SchemaRef, _: Mode) -> OutputInfo {
+        OutputInfo {
+            product: self.target_info(config).description.map(|name| Product { name, only: false }),
+            ..OutputInfo::default()
+        }
     }
 
     fn write_mode(&self, config: &Value, _: Delivery) -> WriteMode {
         if config["replaces"] == true {
             WriteMode::Replace
-        } else if self.keeps_together(config).is_empty() {
+        } else if self.target_info(config).key_columns.is_empty() {
             WriteMode::Append
         } else {
             WriteMode::Upsert
         }
     }
 
-    fn rebuild_support(&self, config: &Value) -> Support {
+    fn rebuilds(&self, config: &Value) -> Support {
         match self.write_mode(config, Delivery::ExactlyOnce) {
             WriteMode::Replace => Support::Target,
             WriteMode::Append => Support::OwnOutput,

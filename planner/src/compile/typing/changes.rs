@@ -55,7 +55,7 @@ impl Typing<'_> {
             .registry
             .sinks
             .get(def.name.as_str())
-            .and_then(|of| of.replica())
+            .and_then(|of| of.replica_support())
             .is_some_and(|of| of.deletes_equal_rows(&def.config))
     }
 
@@ -119,7 +119,7 @@ impl Typing<'_> {
             let help = "set `delivery: exactly_once`, and use a sink that supports it";
             self.diags.error_help(codes::NOT_ON_CHANGES, &connector.at, message, help.to_owned());
         }
-        let flag = found.and_then(|found| found.replica()?.deletion_column(&connector.config));
+        let flag = found.and_then(|found| found.replica_support()?.deletion_column(&connector.config));
         let flag = flag.map(|name| Op::Compute {
             columns: vec![NamedExpr { name, expr: format!("{CHANGE} = 'delete'") }],
         });

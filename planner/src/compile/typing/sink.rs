@@ -66,17 +66,21 @@ impl Typing<'_> {
             let mut accepted = true;
             if rows.is_complete() {
                 let keyed = self.with_primary_key(found.as_ref(), connector);
-                match found.check(keyed.as_ref().unwrap_or(&connector.config), &rows.schema, self.graph.mode)
-                {
+                match found.check_schema(
+                    keyed.as_ref().unwrap_or(&connector.config),
+                    &rows.schema,
+                    self.graph.mode,
+                ) {
                     Ok(()) => {
-                        let product = found.product(&connector.config, &rows.schema, self.graph.mode);
+                        let product =
+                            found.output_info(&connector.config, &rows.schema, self.graph.mode).product;
                         self.check_targets(product, &def.name.value, connector);
                         self.warn_of_settings(
                             found.likely_mistakes(&connector.config, &rows.schema),
                             &def.name.value,
                             &connector.at,
                         );
-                        self.warn_of_interval(found.least_interval(), &def.name.value, &connector.at);
+                        self.warn_of_interval(found.shortest_interval(), &def.name.value, &connector.at);
                         check_placeholders(connector, found.as_ref(), &rows.schema, self.diags);
                     }
                     Err(error) => {
@@ -192,7 +196,7 @@ impl Typing<'_> {
                 .registry
                 .sources
                 .get(kind)
-                .is_some_and(|s| s.reads(config.unwrap_or(&own.config), &name))
+                .is_some_and(|s| s.reads_product(config.unwrap_or(&own.config), &name))
         };
         if let Some(source) = self.graph.sources.iter().find(reads) {
             let source = &source.name.value;

@@ -15,7 +15,7 @@ use conveyor_model::rebuild::Support;
 use conveyor_model::replica::{ReplicaSink, ReplicaSource};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::service::ServiceRef;
-use conveyor_model::sink::{Product, SinkConnector};
+use conveyor_model::sink::{OutputInfo, Product, SinkConnector, TargetInfo};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, SavedRecords, Source, SourceConnector, SourceContext,
 };
@@ -91,16 +91,16 @@ impl SourceConnector for Stub {
     fn descriptor(&self) -> Descriptor {
         descriptor()
     }
-    fn replica(&self) -> Option<&dyn ReplicaSource> {
+    fn replica_support(&self) -> Option<&dyn ReplicaSource> {
         Some(self)
     }
     fn service(&self, config: &Value) -> Option<ServiceRef> {
         has(config, "service").then(|| ServiceRef::Endpoints(Vec::new()))
     }
-    fn reads(&self, config: &Value, product: &str) -> bool {
+    fn reads_product(&self, config: &Value, product: &str) -> bool {
         config["path"] == product
     }
-    fn can_read_again(&self, config: &Value) -> bool {
+    fn is_rereadable(&self, config: &Value) -> bool {
         !has(config, "oneRead")
     }
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
@@ -133,24 +133,30 @@ impl SinkConnector for Stub {
     fn descriptor(&self) -> Descriptor {
         descriptor()
     }
-    fn replica(&self) -> Option<&dyn ReplicaSink> {
+    fn replica_support(&self) -> Option<&dyn ReplicaSink> {
         Some(self)
     }
     fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
-    fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
-    fn product(&self, config: &Value, _: &SchemaRef, _: Mode) -> Option<Product> {
-        Some(Product { name: config["path"].as_str()?.to_owned(), only: false })
+    fn target_info(&self, config: &Value) -> TargetInfo {
+        TargetInfo {
+            key_columns: serde_json::from_value(config["key"].clone()).unwrap_or_default(),
+            serial: has(config, "serial"),
+            ..TargetInfo::default()
+        }
     }
-    fn keeps_together(&self, config: &Value) -> Vec<String> {
-        serde_json::from_value(config["key"].clone()).unwrap_or_default()
+
+    fn output_info(&self, config: &Value, _: &SchemaRef, _: Mode) -> OutputInfo {
+        OutputInfo {
+            product: config["path"].as_str().map(|path| Product { name: path.to_owned(), only: false }),
+            ..OutputInfo::default()
+        }
     }
-    fn is_serial(&self, config: &Value) -> bool {
-        has(config, "serial")
-    }
+
     fn write_mode(&self, config: &Value, _: Delivery) -> WriteMode {
         if has(config, "replace") {
             WriteMode::Replace
@@ -160,7 +166,7 @@ impl SinkConnector for Stub {
             WriteMode::Append
         }
     }
-    fn rebuild_support(&self, config: &Value) -> Support {
+    fn rebuilds(&self, config: &Value) -> Support {
         match config["rebuild"].as_str() {
             Some("never") => Support::Never,
             Some("target") => Support::Target,
@@ -259,10 +265,10 @@ impl SinkConnector for Database {
     fn delivery(&self, _: &Value) -> Delivery {
         Delivery::ExactlyOnce
     }
-    fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
+    fn check_schema(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
         Ok(())
     }
-    fn rebuild_support(&self, _: &Value) -> Support {
+    fn rebuilds(&self, _: &Value) -> Support {
         Support::Target
     }
 }

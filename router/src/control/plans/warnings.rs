@@ -45,7 +45,7 @@ pub(super) fn stdio_warnings(objects: &Objects, plan: &Plan, registry: &Registry
     let mut found = Vec::new();
     for node in &plan.nodes {
         if let NodeInput::Source(source) = &node.input
-            && registry.sources.get(source.connector.as_str()).is_some_and(|c| c.takes_stdin())
+            && registry.sources.get(source.connector.as_str()).is_some_and(|c| c.capabilities().reads_stdin)
         {
             found.push(format!(
                 "the source {} reads the standard input of a sidecar, which has none",

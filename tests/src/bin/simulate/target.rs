@@ -96,7 +96,7 @@ impl SinkConnector for Tables {
         Delivery::ExactlyOnce
     }
 
-    fn check(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
+    fn check_schema(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
         Ok(())
     }
 

@@ -122,7 +122,7 @@ impl Reading {
 
     /// The rows produced by replaying the rejected records.
     pub(super) fn replayed(&mut self) -> Vec<String> {
-        let mut reader = PostgresSource.rereader(&self.context, "changes").expect("a reader");
+        let mut reader = PostgresSource.replay_decoder(&self.context, "changes").expect("a reader");
         self.rejected
             .drain(..)
             .flat_map(|one| show(&reader.reread(&one.bytes.into()).expect("a record").rows))

@@ -103,7 +103,8 @@ fn of_sink(request: Request<'_>, (node, sink): (&Node, &SinkPlan), ordered: &Ord
     if ordered.rollback && connector.can_roll_back(&sink.config) {
         all.push((Scope::SinceSavepoint, Order::Rollback));
     }
-    let is_single_file = connector.product(&sink.config, &node.schema, plan.mode).is_some_and(|of| of.only);
+    let is_single_file =
+        connector.output_info(&sink.config, &node.schema, plan.mode).product.is_some_and(|of| of.only);
     if is_set_to_replace && is_single_file && state.newest_published().is_none() {
         all.push((Scope::AllRows, Order::Existing));
     } else if is_set_to_replace && Roles::of(plan, registry).get(node.id).output() == Output::FullResult {

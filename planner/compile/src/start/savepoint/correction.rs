@@ -68,7 +68,7 @@ impl Checks<'_> {
             let then = input::saved(self, saved, plan.mode, node, source).await?;
             let mut now = input::saved(self, last, plan.mode, node, source).await?;
             now.1.must_be_unchanged = true;
-            if connector.missing_since(&then, &now).await?.is_some() {
+            if connector.find_missing_since(&then, &now).await?.is_some() {
                 return Ok(true);
             }
         }

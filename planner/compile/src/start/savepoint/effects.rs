@@ -181,7 +181,7 @@ async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> V
             let mut now = input::saved(checks, &since.last, plan.mode, node, source).await?;
             now.1.is_output_removed = removed.contains(node.name.as_str());
             now.1.is_order_required = overwrites_in_order(plan, node, registry);
-            connector.missing_since(&then, &now).await
+            connector.find_missing_since(&then, &now).await
         };
         let found = match ask(checks.time_limit(), asked).await {
             Answer::Given(found) => found,

@@ -90,7 +90,7 @@ impl Checks<'_> {
         if let Some((connector, setting)) = connector.and_then(|of| Some((of, *of.start_settings().first()?)))
         {
             context.config[setting] = start(to);
-            moves = connector.move_to_start(&context).await?;
+            moves = connector.positions_at_start(&context).await?;
         }
         let why = || format!("the positions of the source {} cannot be set", source.name);
         moves.ok_or_else(|| refusal(why(), "return to a savepoint, or read all input again with `--reset`"))

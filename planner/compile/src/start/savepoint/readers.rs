@@ -28,7 +28,9 @@ pub(super) async fn find(
             && connector.can_roll_back(&sink.config)
             && (may_write || written(&last) > written(saved))
         {
-            products.extend(connector.product(&sink.config, &node.schema, plan.mode).map(|of| (sink, of)));
+            products.extend(
+                connector.output_info(&sink.config, &node.schema, plan.mode).product.map(|of| (sink, of)),
+            );
         }
     }
     let mut found = Vec::new();
@@ -39,8 +41,9 @@ pub(super) async fn find(
         for (sink, product) in products.iter().filter(|_| !is_rebuild(&theirs)) {
             let connector = registry.sources.get(sink.connector.as_str());
             let mut sources = theirs.sources().filter(|(_, source)| source.connector == sink.connector);
-            if sources.any(|(_, source)| connector.is_some_and(|of| of.reads(&source.config, &product.name)))
-            {
+            if sources.any(|(_, source)| {
+                connector.is_some_and(|of| of.reads_product(&source.config, &product.name))
+            }) {
                 found.push(format!(
                     "sink {}: the pipeline {other} reads its files, and would get the rows since the savepoint \
                      a second time unless it is rolled back or reset too",

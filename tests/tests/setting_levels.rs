@@ -128,8 +128,8 @@ impl SinkConnector for WithFormatSince {
         self.1.delivery(config)
     }
 
-    fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {
-        self.1.check(config, schema, mode)
+    fn check_schema(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {
+        self.1.check_schema(config, schema, mode)
     }
 }
 

@@ -199,7 +199,7 @@ impl Variants<'_> {
             let before = stored.sinks().find(|(_, before)| before.name == sink.name);
             let given = self.objects.given_sink_settings(self.id, &sink.name);
             let connector = self.compiler.registry.sinks.get(sink.connector.as_str());
-            let replica = connector.and_then(|connector| connector.replica());
+            let replica = connector.and_then(|connector| connector.replica_support());
             let (Some((_, before)), Some(given), Some(replica)) = (before, given, replica) else { continue };
             let request = SinkRequest::of(plan, node, sink);
             let changed = replica.changed_default(&request, given, &before.config).await;

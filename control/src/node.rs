@@ -14,7 +14,7 @@ use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::Roles;
 use conveyor_model::secret::Secrets;
 use conveyor_model::trash::Retention;
-use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, RowRef};
+use conveyor_model::{Clock as _, Error, PipelineId, Positions, Result, RowRef};
 use conveyor_objects::EnvSecrets;
 use conveyor_raft::{LogView, SharedLog, SingleVoterLog};
 use conveyor_store::dlq::{LetterId, LetterNumbers};

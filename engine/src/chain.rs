@@ -446,6 +446,6 @@ mod tests {
                 State::Changes(_) | State::Unchanged => unreachable!("it writes its state as a whole"),
             })
             .collect();
-        assert_eq!(states, [("even".to_owned(), bytes::Bytes::from_static(b"6"))]);
+        assert_eq!(states, [(StateKey::step("even"), bytes::Bytes::from_static(b"6"))]);
     }
 }

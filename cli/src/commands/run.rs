@@ -41,7 +41,7 @@ use self::pipeline::{PipelineRun, Resources};
 use crate::args::embedding::Embedding;
 use crate::args::{Format, Global, RunArgs};
 use crate::machine::{self, Machine};
-use crate::manifests::{self, Failure, Known, Loaded};
+use crate::manifests::{self, Failure, Loaded};
 use crate::node::Node;
 use crate::output::talk;
 use crate::signals::Signals;

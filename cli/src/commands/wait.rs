@@ -7,9 +7,7 @@ use conveyor_api::open::{History, Open, PipelineStatus, PipelineSummary};
 use conveyor_api::views::PlanDocument;
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Phase, What};
-use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId};
-use serde::Deserialize as _;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Client;

@@ -1,7 +1,6 @@
 //! What a query needs of the planner. Sources and steps are known by number.
 
 use arrow::datatypes::SchemaRef;
-use conveyor_expr::ExprError;
 use conveyor_expr::dialect::Dialect;
 use conveyor_model::plan::Port;
 use conveyor_model::statistics::Statistics;

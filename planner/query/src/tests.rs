@@ -15,7 +15,7 @@ use crate::{Outline, plan, read_options};
 fn planned(case: &Case<'_>) -> String {
     let mut pipeline = Pipeline::new(&case.options);
     match plan(&case.text, &mut pipeline) {
-        Ok(last) => print::plan(&pipeline, last, &case.text),
+        Ok(last) => print::plan(&pipeline, last),
         Err(error) => print::finding("error", pipeline.rejection.as_ref().unwrap_or(&error), &case.text),
     }
 }

@@ -8,7 +8,6 @@ use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting, Settings
 use conveyor_formats::sniff::help_for_extension;
 use conveyor_formats::{CsvOptions, DateOrder, Multiline, TextFormat};
 use conveyor_model::connector::FieldKind;
-use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
 use serde::Serialize;

@@ -260,7 +260,7 @@ impl Replay<'_> {
                 Err(error) if seed.may_be_superseded(&newest.key, &error) => continue,
                 read => read?,
             };
-            if seed.copy(state_of(&manifest, &steps)).await? {
+            if seed.copy(steps.iter().flat_map(|step| state_of(&manifest, step)).collect()).await? {
                 components.seed = Some(Arc::new(manifest));
                 components.state = Arc::new(seed);
                 break;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::pipeline::{Node, Origin, Pipeline};
 use crate::{Outline, Step, TableName};
 
-pub(super) fn plan(pipeline: &Pipeline, last: usize, sql: &str) -> String {
+pub(super) fn plan(pipeline: &Pipeline, last: usize) -> String {
     let mut printer = Printer { nodes: &pipeline.nodes, labeled: Vec::new(), lines: Vec::new() };
     printer.node(last, "");
     printer.lines.join("\n")

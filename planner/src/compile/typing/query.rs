@@ -1,7 +1,6 @@
 //! Adds the steps of a query. Each is read and typed as if the manifest had it.
 
 use arrow_schema::SchemaRef;
-use conveyor_expr::ExprError;
 use conveyor_expr::dialect::{Dialect, Translator};
 use conveyor_model::facts::{DatabaseCatalog, SchemaFact, SqlDialect};
 use conveyor_model::plan::Mode;

@@ -6,7 +6,6 @@ use std::sync::Weak;
 use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
 use conveyor_model::log::{Committed, Phase, PipelineState};
-use conveyor_model::manifest::Manifest;
 use conveyor_model::{Epoch, Incarnation, PipelineId, Positions, Watermark};
 use conveyor_store::{DeadLetterReader, simulation as objects};
 

@@ -424,8 +424,9 @@ impl Builder<'_> {
             let sent = if dead_letters { &edge.schema } else { &node.schema };
             let channels = outlets.remove(&(index, id.subtask)).unwrap_or_default();
             let exchange = self.components.exchange.as_ref();
-            let watchers = exchange
-                .and_then(|x| x.watchers(&plan.pipeline, &edge.name, &with_dialect(&edge.schema, plan)));
+            let watchers = exchange.and_then(|x| {
+                x.watchers(&plan.pipeline, &edge.name, &with_dialect(&edge.schema, &plan.facts))
+            });
             Ok(OutEdge::new(index, edge, plan.node(edge.to), sent, channels, self.shared.least_rows)?
                 .hashing_directly(
                     conveyor_model::rebuild::is_rebuild(plan)

@@ -30,6 +30,23 @@ pub struct StagedRef {
     pub bytes: u64,
 }
 
+/// Begins [`StagedRef::staged`] if the rows are in the pipeline's store.
+const IN_STORE: &str = "staged-rows:";
+
+impl StagedRef {
+    /// Refers to rows that are staged in an object of the pipeline's store.
+    pub fn in_store(object: StateRef, rows: u64) -> Self {
+        let reference = serde_json::to_string(&object).expect("a reference has only text and numbers");
+        let staged = format!("{IN_STORE}{reference}");
+        Self { staged, publish: object.key, rows, bytes: object.bytes }
+    }
+
+    /// The object that [`Self::in_store`] was given; `None` if the sink has staged the rows elsewhere.
+    pub fn store_object(&self) -> Option<StateRef> {
+        serde_json::from_str(self.staged.strip_prefix(IN_STORE)?).ok()
+    }
+}
+
 /// What one task reports for an epoch: cumulative since the last committed epoch.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TaskAck {

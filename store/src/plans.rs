@@ -1,4 +1,4 @@
-//! Stored plans. Their hash is their identity in the log, so a plan that nobody has edited keeps its object, whatever its format.
+//! Stored plans. Their hash is their identity in the log, so an unedited plan keeps its object, whatever its format.
 
 use bytes::Bytes;
 use conveyor_model::manifest::ManifestRef;

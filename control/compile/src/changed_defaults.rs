@@ -7,6 +7,8 @@ mod calls;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use async_trait::async_trait;
+use conveyor_model::connector::Registry;
 use conveyor_model::facts::SqlDialect;
 use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
@@ -19,7 +21,6 @@ use conveyor_store::Store;
 
 use self::advice::Change;
 use crate::answer::if_usable;
-use crate::manifests::Compiler;
 
 /// The last plan format of the releases that had other defaults.
 const LAST_WITH_OTHER_DEFAULTS: u32 = 6;
@@ -110,6 +111,13 @@ async fn newest_instance(
     Ok(all.into_iter().max_by_key(|(_, state)| state.history.last().map(|change| change.at_us)))
 }
 
+/// Compiles plans that are only compared.
+#[async_trait]
+pub(crate) trait Trials: Sync {
+    /// The plan of a pipeline; `None` if its manifest has errors. The first trial fills `catalog`, and later ones reuse it.
+    async fn plan(&self, objects: &Objects, id: &PipelineId, catalog: &mut Option<Catalog>) -> Option<Plan>;
+}
+
 /// The refusal of a pipeline whose behaviour would change through a setting that its manifest leaves out.
 ///
 /// # Errors
@@ -117,16 +125,17 @@ async fn newest_instance(
 pub(crate) async fn check(
     objects: &mut Objects,
     id: &PipelineId,
-    compiler: Compiler<'_>,
+    earlier: &EarlierRuns,
+    registry: &Registry,
+    trials: &dyn Trials,
 ) -> Result<Option<Diagnostic>> {
-    let earlier = &compiler.selection.earlier;
     let Some(stored) = earlier.plans.get(id) else { return Ok(None) };
-    let Some(omitted) = objects.omitted_settings(id, compiler.registry) else { return Ok(None) };
+    let Some(omitted) = objects.omitted_settings(id, registry) else { return Ok(None) };
     let suspects = suspects(stored, omitted, earlier.resetting.contains(id));
     let mut changes = calls::changes(stored, &objects.given_calls(id));
     changes.extend(suspects.later_runs.then(Change::later_runs));
 
-    let mut variants = Variants { objects, id, compiler, omitted, suspects, catalog: None };
+    let mut variants = Variants { objects, id, registry, trials, omitted, suspects, catalog: None };
     let found = variants.changes(stored).await;
     objects.use_earlier_defaults(id, omitted, ChangedSettings::default());
     changes.extend(found?);
@@ -148,7 +157,8 @@ fn suspects(stored: &Plan, omitted: ChangedSettings, is_reset: bool) -> ChangedS
 struct Variants<'a> {
     objects: &'a mut Objects,
     id: &'a PipelineId,
-    compiler: Compiler<'a>,
+    registry: &'a Registry,
+    trials: &'a dyn Trials,
     omitted: ChangedSettings,
     suspects: ChangedSettings,
     /// The sources are examined once, so that the plans differ only by the settings.
@@ -190,7 +200,7 @@ impl Variants<'_> {
     async fn plan(&mut self, dialect: bool, time_zone: bool) -> Option<Plan> {
         let earlier = ChangedSettings { dialect, time_zone, ..self.suspects };
         self.objects.use_earlier_defaults(self.id, self.omitted, earlier);
-        self.compiler.trial(self.objects, self.id, &mut self.catalog).await
+        self.trials.plan(self.objects, self.id, &mut self.catalog).await
     }
 
     async fn changes_of_sinks(&self, stored: &Plan, plan: &Plan) -> Result<Vec<Change>> {
@@ -198,7 +208,7 @@ impl Variants<'_> {
         for (node, sink) in plan.sinks() {
             let before = stored.sinks().find(|(_, before)| before.name == sink.name);
             let given = self.objects.given_sink_settings(self.id, &sink.name);
-            let connector = self.compiler.registry.sinks.get(sink.connector.as_str());
+            let connector = self.registry.sinks.get(sink.connector.as_str());
             let replica = connector.and_then(|connector| connector.replica_support());
             let (Some((_, before)), Some(given), Some(replica)) = (before, given, replica) else { continue };
             let request = SinkRequest::of(plan, node, sink);

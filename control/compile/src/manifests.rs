@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::Plan;
@@ -10,7 +11,7 @@ use conveyor_planner::{
     Answers, Catalog, Compiled, Diagnostic, Document, Objects, Options, Question, Severity,
 };
 
-use crate::changed_defaults::{self, EarlierRuns};
+use crate::changed_defaults::{self, EarlierRuns, Trials};
 use crate::codes;
 use crate::plain_numbers::{self, Column};
 use crate::samples::{ReadSample, Sample};
@@ -138,7 +139,9 @@ pub async fn compile_with_samples(
             warnings.extend(parsed.objects.warning(id, codes::PIPELINE_DISABLED, message, help));
         }
         let compiler = Compiler { registry, selection, options: &options, read_sample };
-        if let Some(refusal) = changed_defaults::check(&mut parsed.objects, id, compiler).await? {
+        if let Some(refusal) =
+            changed_defaults::check(&mut parsed.objects, id, &selection.earlier, registry, &compiler).await?
+        {
             errors.push(refusal);
             continue;
         }
@@ -202,23 +205,17 @@ pub async fn recompile(
 }
 
 /// Compiles the pipelines of one request.
-#[derive(Clone, Copy)]
-pub(crate) struct Compiler<'a> {
-    pub(crate) registry: &'a Registry,
-    pub(crate) selection: &'a Selection,
+struct Compiler<'a> {
+    registry: &'a Registry,
+    selection: &'a Selection,
     options: &'a Options,
     read_sample: Option<ReadSample>,
 }
 
-impl Compiler<'_> {
-    /// A plan that is only compared; `None` if the manifest has errors. The first trial fills `catalog`, and later ones reuse it.
-    pub(crate) async fn trial(
-        self,
-        objects: &Objects,
-        id: &PipelineId,
-        catalog: &mut Option<Catalog>,
-    ) -> Option<Plan> {
-        let Self { registry, selection: known, options, read_sample } = self;
+#[async_trait]
+impl Trials for Compiler<'_> {
+    async fn plan(&self, objects: &Objects, id: &PipelineId, catalog: &mut Option<Catalog>) -> Option<Plan> {
+        let Self { registry, selection: known, options, read_sample } = *self;
         let job = Job { objects, id, registry, known, options, read_sample };
         if catalog.is_none() {
             *catalog = Some(discover(&job, &Declared::new()).await);

@@ -167,7 +167,7 @@ pub(super) async fn tap(
     let mut batches = metrics.sample(link, wanted, TAP_WITHIN).await.ok_or_else(absent)?;
     if let (Some(condition), Some(first)) = (condition, batches.first()) {
         let plan = components.store.get_plan(&request.plan).await?;
-        let matching = crate::compile_predicate(&with_dialect(&first.schema(), &plan), condition)?;
+        let matching = crate::compile_predicate(&with_dialect(&first.schema(), &plan.facts), condition)?;
         loop {
             batches = batches.iter().map(&matching).collect::<Result<_>>()?;
             batches.retain(|batch| batch.num_rows() > 0);

@@ -12,7 +12,7 @@ use crate::settings::{ConnectorSettings, Role};
 pub struct Descriptor {
     /// The connector that it describes. A wrapper may have another name.
     pub name: &'static str,
-    /// The [level] that added the connector. `None` if it is not released with Conveyor, so that levels say nothing about it.
+    /// The [level](crate::level) that added the connector. `None` if it is not released with Conveyor, so that levels say nothing about it.
     pub since: Option<u32>,
     /// Its settings. One that accepts either a scalar or a mapping is listed once per form.
     pub settings: Vec<SettingInfo>,
@@ -26,7 +26,7 @@ pub struct Descriptor {
 pub struct SettingInfo {
     /// Its name and type.
     pub spec: FieldSpec,
-    /// The [level] that added it. It is never older than the setting or connector that contains it, whatever this says.
+    /// The [level](crate::level) that added it. It is never older than the setting or connector that contains it, whatever this says.
     pub since: u32,
     /// The words that were added later than the setting, each with its level.
     pub added_words: &'static [(&'static str, u32)],

@@ -38,10 +38,9 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ),
     (
         "model/src/functions.rs",
-        &["group", "groupBy", "per", "takes"],
+        &["function", "group", "groupBy", "per", "takes"],
         "its released functions get only the settings of a step",
     ),
-    ("planner/src/pipeline_tests.rs", &["file"], "a released constant, which nothing uses"),
     ("planner/src/manifest/other_tools.rs", &["grpc"], "advice for a program that lacks the connector"),
     ("planner/src/manifest/service.rs", &["wasm"], "advice for a program that lacks the connector"),
     ("control/src/replay/source.rs", &["file"], "the first release stored replays without their connector"),

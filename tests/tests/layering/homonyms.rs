@@ -57,6 +57,7 @@ pub(super) const HOMONYMS: &[(&str, &str, &str)] = &[
     ("cli/src/settings.rs", "config", "the option `--config`"),
     ("cli/src/settings.rs", "run", "a command"),
     ("cli/src/summary.rs", "kind", "of a node"),
+    ("control/compile/src/changed_defaults/advice.rs", "incremental", "a value of `laterRuns`"),
     ("control/sandbox/src/plan.rs", "config", "the key next to a service's connector"),
     ("control/src/codes.rs", "query", "a cargo feature"),
     ("control/src/letters/sql.rs", "query", "a cargo feature"),

@@ -1,9 +1,5 @@
 //! The reserved strings in schemas and positions, by the field that holds them.
 
-// The start of `StagedRef::staged`.
-
-pub(super) const STAGED_ROWS: &str = "staged-rows:";
-
 // Keys of `TaskAck::positions`, and of a position.
 
 pub(super) const HOLDS_MESSAGES: &str = "holdsMessages";

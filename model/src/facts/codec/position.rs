@@ -1,26 +1,10 @@
-//! Stores facts in the positions of sources, and in the references to a sink's staged rows.
+//! Stores facts in the positions of sources.
 
 use std::fmt;
 
 use super::markers;
 use crate::Position;
 use crate::facts::RecordsSplit;
-use crate::manifest::StagedRef;
-use crate::state::StateRef;
-
-impl StagedRef {
-    /// Refers to rows that are staged in an object of the pipeline's store.
-    pub fn in_store(object: StateRef, rows: u64) -> Self {
-        let reference = serde_json::to_string(&object).expect("a reference has only text and numbers");
-        let staged = format!("{}{reference}", markers::STAGED_ROWS);
-        Self { staged, publish: object.key, rows, bytes: object.bytes }
-    }
-
-    /// The object that [`Self::in_store`] was given; `None` if the sink has staged the rows elsewhere.
-    pub fn store_object(&self) -> Option<StateRef> {
-        serde_json::from_str(self.staged.strip_prefix(markers::STAGED_ROWS)?).ok()
-    }
-}
 
 impl Position {
     /// Whether the checkpoint has messages that have left their queue, which a reset would lose.

@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use super::markers;
 use crate::changes::CHANGE;
 use crate::dropped::Required;
+use crate::facts::PlanFacts;
 use crate::facts::{DatabaseCatalog, RecordEdits, ResultKind, RowLineage, SourceTable, SqlDialect, TextOf};
-use crate::plan::Plan;
 use crate::predicate::OptionalConditions;
 use crate::statistics::Statistics;
 
@@ -104,10 +104,10 @@ impl SchemaFact<(SqlDialect, Option<String>)> {
     pub const DIALECT: Self = json(markers::ROWS_DIALECT);
 }
 
-/// A schema of rows of this plan with [`SchemaFact::DIALECT`], so that conditions on them follow the plan's rules.
-pub fn with_dialect(schema: &SchemaRef, plan: &Plan) -> SchemaRef {
+/// A schema of rows of a plan with [`SchemaFact::DIALECT`], so that conditions on them follow the plan's rules.
+pub fn with_dialect(schema: &SchemaRef, facts: &PlanFacts) -> SchemaRef {
     let mut schema = schema.clone();
-    SchemaFact::DIALECT.set(Arc::make_mut(&mut schema), &(plan.facts.dialect, plan.facts.zone.clone()));
+    SchemaFact::DIALECT.set(Arc::make_mut(&mut schema), &(facts.dialect, facts.zone.clone()));
     schema
 }
 

@@ -649,7 +649,7 @@ spec:
                     - at_least_once
                   nullable: true
                 edition:
-                  description: "Selects the defaults of other settings; 1 if omitted. Use 2 for new pipelines."
+                  description: "Not needed. `2` says that the manifest was written for today's defaults, and `1` is an error."
                   type: integer
                   nullable: true
                 laterRuns:
@@ -663,28 +663,28 @@ spec:
                     - separate
                   nullable: true
                 onReset:
-                  description: "What `--reset` does with the rows that an incremental job has added to files and tables. The default is `replace` in edition 2."
+                  description: "What `--reset` does with the rows that an incremental job has added to files and tables. The default is `replace`."
                   type: string
                   enum:
                     - replace
                     - keep
                   nullable: true
                 onRedelivery:
-                  description: "What an incremental job does if an overwritten input would be added to a sink with `existing: replace`. The default is `error` in edition 2."
+                  description: "What an incremental job does if an overwritten input would be added to a sink with `existing: replace`. The default is `error`."
                   type: string
                   enum:
                     - error
                     - append
                   nullable: true
                 inferTypes:
-                  description: "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default in edition 2."
+                  description: "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default."
                   type: string
                   enum:
                     - target
                     - data
                   nullable: true
                 dialect:
-                  description: "The rules of all SQL in the pipeline. The default is `postgres` if a query names the tables of a database, and otherwise `duckdb` in edition 2."
+                  description: "The rules of all SQL in the pipeline. The default is `postgres` if a query names the tables of a database, and otherwise `duckdb`."
                   type: string
                   enum:
                     - duckdb
@@ -5445,7 +5445,7 @@ spec:
                             type: boolean
                             nullable: true
                           per:
-                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                             type: string
                             enum:
                               - auto
@@ -5492,7 +5492,7 @@ spec:
                             type: string
                             nullable: true
                           per:
-                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                             type: string
                             enum:
                               - auto
@@ -8233,7 +8233,7 @@ spec:
                             type: boolean
                             nullable: true
                           requireColumns:
-                            description: "Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts. Default: false."
+                            description: "Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. Default: true."
                             type: boolean
                             nullable: true
                           optionalColumns:
@@ -10826,7 +10826,7 @@ spec:
                       type: number
                       nullable: true
                     ratioOf:
-                      description: "With `step`, a job also applies `maxRatio` to the rows that reach each step, and fails again until those rows are repaired. That is the default in edition 2."
+                      description: "With `step`, a job also applies `maxRatio` to the rows that reach each step, and fails again until those rows are repaired. That is the default."
                       type: string
                       enum:
                         - step
@@ -11582,7 +11582,7 @@ spec:
                       type: boolean
                       nullable: true
                     requireColumns:
-                      description: "Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts. Default: false."
+                      description: "Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. Default: true."
                       type: boolean
                       nullable: true
                     optionalColumns:
@@ -14943,7 +14943,7 @@ spec:
                                 type: boolean
                                 nullable: true
                               per:
-                                description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                                description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                                 type: string
                                 enum:
                                   - auto
@@ -16009,7 +16009,7 @@ spec:
                                 type: string
                                 nullable: true
                               per:
-                                description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                                description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                                 type: string
                                 enum:
                                   - auto
@@ -16612,7 +16612,7 @@ spec:
                             type: boolean
                             nullable: true
                           per:
-                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                             type: string
                             enum:
                               - auto
@@ -16659,7 +16659,7 @@ spec:
                             type: string
                             nullable: true
                           per:
-                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                            description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                             type: string
                             enum:
                               - auto
@@ -16951,7 +16951,7 @@ spec:
                       type: boolean
                       nullable: true
                     per:
-                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                       type: string
                       enum:
                         - auto
@@ -16998,7 +16998,7 @@ spec:
                       type: string
                       nullable: true
                     per:
-                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                       type: string
                       enum:
                         - auto
@@ -17698,7 +17698,7 @@ spec:
                       type: boolean
                       nullable: true
                     per:
-                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                       type: string
                       enum:
                         - auto
@@ -18764,7 +18764,7 @@ spec:
                       type: string
                       nullable: true
                     per:
-                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
+                      description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. That is the default."
                       type: string
                       enum:
                         - auto
@@ -19088,7 +19088,7 @@ spec:
                       type: boolean
                       nullable: true
                     useColumnZone:
-                      description: "Reads a time without a zone in the zone of its column, as in `DateTime('Europe/Berlin')`. Otherwise it counts as UTC. On by default in edition 2. Default: false."
+                      description: "Reads a time without a zone in the zone of its column, as in `DateTime('Europe/Berlin')`. With `false`, it counts as UTC. Default: true."
                       type: boolean
                       nullable: true
                     ledger:
@@ -19206,7 +19206,7 @@ spec:
                       type: string
                       nullable: true
                     publish:
-                      description: "`checkpoint` closes and publishes all files at each checkpoint. With `roll`, a stream keeps them open until one has `rollSize` or `rollTime`. That is the default in edition 2 if `rollTime` is set. Default: checkpoint."
+                      description: "`checkpoint` closes and publishes all files at each checkpoint. With `roll`, a stream keeps them open until one has `rollSize` or `rollTime`. That is the default in a stream if `rollTime` is set. Default: checkpoint."
                       type: string
                       enum:
                         - checkpoint

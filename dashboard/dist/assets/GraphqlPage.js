@@ -18,7 +18,6 @@ import{t as e}from"./dist.js";import{$ as t,A as n,E,F as v,M,N,Q as s,S,X as l,
 mutation {
   createPipeline(input: {
     name: "my-pipeline"
-    edition: 2
     source: "kafka-events"
     steps: ["filter", "enrich"]
     sink: "s3-archive"

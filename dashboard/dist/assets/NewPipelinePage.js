@@ -3,7 +3,6 @@ kind: Pipeline
 metadata:
   name: my-pipeline
 spec:
-  edition: 2
   checkpoint: {interval: 2s}
   source:
     name: events

@@ -1151,7 +1151,6 @@ export interface components {
              *     kind: Pipeline
              *     metadata: {name: orders}
              *     spec:
-             *       edition: 2
              *       mode: job
              *       source: {name: in, generator: {rows: 1000}}
              *       sink: {name: out, blackhole: {}}
@@ -2249,7 +2248,6 @@ export interface components {
              *     kind: Pipeline
              *     metadata: {name: orders}
              *     spec:
-             *       edition: 2
              *       mode: job
              *       source: {name: in, generator: {rows: 1000}}
              *       sink: {name: out, blackhole: {}}

@@ -71,7 +71,10 @@ impl Operation for RemoteStep {
     }
 
     fn describe(&self) -> String {
-        let settings = self.config.as_object().into_iter().flatten().map(|(name, value)| match value {
+        // Edits are found by comparing these texts, so the order of the manifest must not show.
+        let by_name: std::collections::BTreeMap<_, _> =
+            self.config.as_object().into_iter().flatten().collect();
+        let settings = by_name.into_iter().map(|(name, value)| match value {
             Json::String(text) => format!("{name}: {text}"),
             other => format!("{name}: {other}"),
         });

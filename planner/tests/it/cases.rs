@@ -134,7 +134,8 @@ fn edges(plan: &Plan) -> String {
         let names: Vec<_> = edge.schema.fields().iter().map(|field| field.name().as_str()).collect();
         let columns = if edge.port() == Port::Partial { "aggregates".to_owned() } else { names.join(", ") };
         let condition = edge.when.as_ref().map(|sql| format!(" when {sql}")).unwrap_or_default();
-        text += &format!("{} {:?}: {columns}{condition}\n", edge.name, edge.partition);
+        let capacity = edge.capacity.map(|capacity| format!(" of {capacity}")).unwrap_or_default();
+        text += &format!("{} {:?}{capacity}: {columns}{condition}\n", edge.name, edge.partition);
     }
     text
 }

@@ -245,6 +245,7 @@ kind: Pipeline
 metadata: {name: p}
 spec:
   parallelism: 2
+  dialect: datafusion
   source: {name: flights, file: {path: in.csv}}
   steps:
     - {name: a, from: flights, filter: distance > 100}

@@ -190,8 +190,10 @@ def test_bad_frames_name_their_cause(frame, cause):
     ],
 )
 def test_a_function_cannot_return_addresses_or_private_encodings(returned):
+    # Other calls turn pandas' periods into text.
+    per = "indexed-batch" if isinstance(returned, pd.DataFrame) else "auto"
     with pytest.raises(conveyor.ConveyorError) as failed:
-        through(pa.table({"id": [1]}), START.python(lambda rows: returned))
+        through(pa.table({"id": [1]}), START.python(lambda rows: returned, per=per))
     assert "`odd`" in str(failed.value.result.dead_letters()["message"].to_pylist() if failed.value.result else failed.value)
 
 

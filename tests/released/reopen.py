@@ -11,7 +11,7 @@ import sys
 
 import third
 from leave import PIPELINES, ROWS, add_streams, streams
-from small import PLACE, Cluster, Embedded
+from small import PLACE, Cluster, Embedded, advice
 
 
 def rows(output: str) -> collections.Counter[int]:
@@ -40,6 +40,19 @@ def follow_advice(place: Embedded) -> None:
         sys.exit(f"not refused: {sorted(missed)}")
 
 
+def apply_again(cluster: Cluster) -> None:
+    """`apply` refuses a manifest of the release as `run` does, and accepts it with the settings that it advises."""
+    manifest = PLACE / "old-dialect.yaml"
+    try:
+        cluster.run("apply", "-f", manifest.name)
+    except RuntimeError as refusal:
+        assert advice.CODE in str(refusal), refusal
+        advice.follow_in_file(manifest, advice.advised(str(refusal)))
+    else:
+        sys.exit("`apply` has changed the dialect of a stream")
+    cluster.run("apply", "-f", manifest.name)
+
+
 def main() -> None:
     program, left, what = sys.argv[1:]
     but = [f"router-{n}" for n in (1, 2)] if what == "backup" else []
@@ -55,6 +68,8 @@ def main() -> None:
         if isinstance(cluster, Embedded):
             follow_advice(cluster)
             process = cluster.run_all()
+        elif "old-dialect" in PIPELINES:
+            apply_again(cluster)
         for name, (_, _, _, output, _) in PIPELINES.items():
             cluster.until(f"the last row of {name}", lambda: len(rows(output)) >= len(expected(name)))
         # What else they would write comes with the last epoch.

@@ -71,8 +71,10 @@ def test_rebuild_killed_while_reading():
         if LEAVES:
             job.define(laterRuns="rebuild").run()
             (job.folder / "all.ndjson").write_bytes(content)
-        job.define({"file": {"path": path}}, laterRuns="rebuild", checkpoint=OFTEN, steps=steps)
+        # With today's defaults the plan would be another one, whose run starts again.
+        job.define({"file": {"path": path, "requireColumns": False}}, laterRuns="rebuild", dialect="datafusion", checkpoint=OFTEN, steps=steps)
         if LEAVES:
+            del job.spec["source"]["file"]["requireColumns"]
             crash(job, f"{AFTER_COMMIT}:3")
             assert job.numbers() == ALL and has(job, "out/**/*.staged", '"n"')
             assert has(job, ".conveyor/**/input-version") and has(job, ".conveyor/**/run-start")

@@ -2,12 +2,12 @@
 
 use conveyor_api::windows::StepWindows;
 use conveyor_epoch::reset::{loses_rows, one_time_source};
-use conveyor_model::connector::Registry;
+use conveyor_model::connector::{Descriptor, Registry};
 use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::facts::SqlDialect;
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _, NamedAck};
-use conveyor_model::plan::{Forget, NodeInput, Plan};
+use conveyor_model::plan::{Forget, NodeInput, NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
@@ -35,6 +35,7 @@ impl Accept {
     pub async fn for_plan(
         self,
         store: &Store,
+        registry: &Registry,
         state: &PipelineState,
         old: Option<&Plan>,
         new: &Plan,
@@ -42,7 +43,7 @@ impl Accept {
         let Some(old) = old.filter(|old| !self.reset && (is_rebuild(old) || is_rebuild(new))) else {
             return Ok(self);
         };
-        let reset = !is_unedited(old, new)?
+        let reset = !is_unedited(old, new, registry)?
             || state.committed.is_some() && crate::rebuild::interrupted(store, state, new).await?.is_none();
         Ok(Self { reset, ..self })
     }
@@ -60,7 +61,7 @@ pub async fn diff(
     new: &Plan,
 ) -> Result<PlanDiff> {
     let new = &aligned(old, new.clone());
-    if Accept::default().for_plan(store, state, old, new).await?.reset {
+    if Accept::default().for_plan(store, registry, state, old, new).await?.reset {
         let mut diff = conveyor_planner::diff(old, new, registry);
         diff.states.clear();
         return Ok(diff);
@@ -241,7 +242,7 @@ pub async fn migrate(
     if accept.reset && !accept.state_loss {
         check_reset(store, registry, state, old).await?;
     }
-    if is_unedited(old, &plan)? && !requires_other_values(old, &plan, registry) {
+    if is_unedited(old, &plan, registry)? && !requires_other_values(old, &plan, registry) {
         return Ok(old.clone());
     }
     let Some(committed) = state.committed.as_ref().filter(|_| !accept.reset) else { return Ok(plan) };
@@ -259,10 +260,38 @@ pub async fn migrate(
 }
 
 /// Whether `new` is the plan of the manifest that `old` was stored for.
-fn is_unedited(old: &Plan, new: &Plan) -> Result<bool> {
+fn is_unedited(old: &Plan, new: &Plan, registry: &Registry) -> Result<bool> {
     let leaves_postgres =
         old.facts.dialect == SqlDialect::Postgres && new.facts.dialect != SqlDialect::Postgres;
-    Ok(!leaves_postgres && without_forget(old)? == without_forget(new)?)
+    Ok(!leaves_postgres
+        && without_forget(&plainly(old, registry))? == without_forget(&plainly(new, registry))?)
+}
+
+/// A plan without the switches that only turn a planned default off. A stored plan means the same if it lacks them.
+fn plainly(plan: &Plan, registry: &Registry) -> Plan {
+    let remove = |descriptor: Option<Descriptor>, config: &mut serde_json::Value| {
+        let (Some(descriptor), Some(config)) = (descriptor, config.as_object_mut()) else { return };
+        for setting in descriptor.settings {
+            let planned = setting.planned_default.and_then(|default| default.value.as_bool());
+            if planned
+                .is_some_and(|planned| config.get(setting.spec.name).is_some_and(|given| *given == !planned))
+            {
+                config.remove(setting.spec.name);
+            }
+        }
+    };
+    let mut plan = plan.clone();
+    for node in &mut plan.nodes {
+        if let NodeInput::Source(source) = &mut node.input {
+            let connector = registry.sources.get(source.connector.as_str());
+            remove(connector.map(|connector| connector.descriptor()), &mut source.config);
+        }
+        if let NodeOutput::Sink(sink) = &mut node.output {
+            let connector = registry.sinks.get(sink.connector.as_str());
+            remove(connector.map(|connector| connector.descriptor()), &mut sink.config);
+        }
+    }
+    plan
 }
 
 /// Refuses an edit that loses state, unless that can be accepted and is.

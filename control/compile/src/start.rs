@@ -111,7 +111,7 @@ impl<'a> Checks<'a> {
         let Request { state, old, .. } = given;
         let id = &given.plan.pipeline;
         conveyor_epoch::check_holder(self.store, id, state).await?;
-        let accept = given.accept.for_plan(self.store, state, old, given.plan).await?;
+        let accept = given.accept.for_plan(self.store, self.targets.registry, state, old, given.plan).await?;
         let orders = removals::orders(self, given).await?;
         if !accept.reset {
             savepoint::check_complete(id, state)?;
@@ -242,7 +242,7 @@ impl<'a> Checks<'a> {
     ) -> Result<Vec<Warning>> {
         let mut all = Vec::new();
         if let Some(stored) = old.filter(|stored| !is_rebuild(stored) && state.committed.is_some())
-            && accept.for_plan(self.store, state, old, plan).await?.reset
+            && accept.for_plan(self.store, self.targets.registry, state, old, plan).await?.reset
         {
             // Dead letters that cannot be read must not stop a reset.
             all.extend(corrections::lost_by_reset(place, stored, state).await.ok().flatten());

@@ -17,7 +17,7 @@ pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Ve
     if is_rebuild(plan) {
         return Ok(Vec::from_iter(unfinished_run(request)));
     }
-    if accept.for_plan(checks.store, state, old, plan).await?.reset {
+    if accept.for_plan(checks.store, request.registry, state, old, plan).await?.reset {
         let question = async { Ok(checks.targets.doubled(plan, old, state).await) };
         let doubled = match ask(checks.time_limit(), question).await {
             Answer::Given(doubled) => doubled,

@@ -1,5 +1,7 @@
 //! The source with patterns: tables that come, change and go; and publications with filters.
 
+use std::collections::BTreeSet;
+
 use conveyor_model::plan::Mode;
 use serde_json::json;
 
@@ -13,6 +15,23 @@ fn short(rows: &[String]) -> String {
     rows.join(" ").replace("public.", "").replace('"', "")
 }
 
+/// Runs `sql`, and has the server count its rows at once. Only these counts show an update or a delete in a table without a key.
+fn change(db: &Database, sql: &str) {
+    db.sql(sql);
+    db.sql("SELECT pg_stat_force_next_flush()");
+}
+
+/// The tables whose first `create` has been read. Further ones announce a change of the table, or the phases of a new copy.
+#[derive(Default)]
+struct Created(BTreeSet<String>);
+
+impl Created {
+    fn without_announcements(&mut self, mut rows: Vec<String>) -> Vec<String> {
+        rows.retain(|row| !row.starts_with("create|") || self.0.insert(row.clone()));
+        rows
+    }
+}
+
 #[test]
 fn tables_come_change_and_go_while_the_source_is_down() {
     let db = Database::with(
@@ -23,13 +42,17 @@ fn tables_come_change_and_go_while_the_source_is_down() {
     );
     let mut reading = Reading::new(db.settings(json!({"tables": ["*.*"], "exclude": ["tmp_*"]})), &COLUMNS);
     reading.context.batch_rows = 1;
-    assert_eq!(short(&reading.take(2).unwrap()), "create|a|{} insert|a|{id:1,v:x}");
+    let mut created = Created::default();
+    assert_eq!(
+        short(&created.without_announcements(reading.take(2).unwrap())),
+        "create|a|{} insert|a|{id:1,v:x}"
+    );
     reading.interrupt();
     for (sql, expected) in [
         ("UPDATE a SET v = 'z'", "update|a|{id:1,v:z} insert|a|{id:2,v:z} create|log|{} create|p|{}"),
         (
             "INSERT INTO log VALUES (1.10); UPDATE log SET n = 'NaN'; INSERT INTO p VALUES (1); CREATE TABLE b AS SELECT 7 AS id",
-            "insert|log|{n:1.10} insert|p|{id:1} create|b|{} insert|b|{id:7}",
+            "insert|log|{n:1.10} insert|p|{id:1} create|b|{} insert|b|{id:7} truncate|log|{} insert|log|{n:NaN}",
         ),
         (
             "UPDATE a SET v = repeat('L', 9000) WHERE id = 1; UPDATE a SET id = 3 WHERE id = 1; ALTER TABLE log REPLICA IDENTITY FULL",
@@ -46,12 +69,13 @@ fn tables_come_change_and_go_while_the_source_is_down() {
         (
             "ALTER TABLE a ADD y int; UPDATE a SET y = 1; ALTER TABLE a RENAME y TO z;
             CREATE TABLE b (id int); DROP TABLE c; CREATE TABLE c (id int)",
-            "truncate|a|{} insert|a|{id:2,x:infinity,z:1} truncate|b|{} truncate|c|{}",
+            "update|a|{id:2,x:infinity,y:1} truncate|a|{} insert|a|{id:2,x:infinity,z:1} truncate|b|{} truncate|c|{}",
         ),
         ("DROP TABLE a, b, c, log, p", ""),
     ] {
-        db.sql(sql);
-        assert_eq!(short(&reading.rest()).replace(&"L".repeat(9000), "LARGE"), expected, "{sql}");
+        change(&db, sql);
+        let rows = created.without_announcements(reading.rest());
+        assert_eq!(short(&rows).replace(&"L".repeat(9000), "LARGE"), expected, "{sql}");
     }
 }
 
@@ -69,21 +93,30 @@ fn a_running_source_follows_new_tables_columns_and_labels() {
     ] {
         db.sql(alter);
         db.sql(&format!("INSERT INTO a VALUES ({values})"));
-        let rows = reading.take(1).unwrap();
+        let mut rows = Vec::new();
+        while rows.is_empty() {
+            // An announcement has no row.
+            rows.extend(reading.take(1).unwrap().into_iter().filter(|row| !row.starts_with("{}|")));
+        }
         assert!(rows.len() == 1 && short(&rows).contains(expected), "{rows:?}");
     }
     reading.interrupt();
     reading.context.config["heartbeat"] = 50.into();
     reading.plan(&COLUMNS);
+    let mut created = Created(["create|public.a|{}".to_owned()].into());
     for (sql, expected) in [
         ("TRUNCATE a", "truncate|a|{}"),
         ("CREATE TABLE b (id int PRIMARY KEY); INSERT INTO b VALUES (1)", "create|b|{} insert|b|{id:1}"),
         ("DROP TABLE a; DELETE FROM b", "delete|b|{id:1}"),
         ("ALTER TABLE b DROP CONSTRAINT b_pkey", "truncate|b|{}"),
-        ("INSERT INTO b VALUES (2); DELETE FROM b", "insert|b|{id:2}"),
+        ("INSERT INTO b VALUES (2); DELETE FROM b", "insert|b|{id:2} truncate|b|{}"),
     ] {
-        db.sql(sql);
-        assert_eq!(short(&reading.take(expected.split(' ').count()).unwrap()), expected, "{sql}");
+        change(&db, sql);
+        let mut rows = Vec::new();
+        while rows.len() < expected.split(' ').count() {
+            rows.extend(created.without_announcements(reading.take(1).unwrap()));
+        }
+        assert_eq!(short(&rows), expected, "{sql}");
     }
 }
 
@@ -106,11 +139,11 @@ fn snapshots_honour_column_lists_and_row_filters() {
     assert_eq!(short(&separate.rest()), "insert|t|{id:3,v:a} delete|t|{id:5,v:null}");
     db.sql("ALTER PUBLICATION p SET TABLE t (id, v) WHERE (id < 3)");
     assert_eq!(merged.failure(), "postgres-table-replaced");
-    assert_eq!(short(&separate.rest()), "truncate|t|{} insert|t|{id:2,v:b}");
+    assert_eq!(short(&separate.rest()), "create|t|{} truncate|t|{} insert|t|{id:2,v:b} create|t|{}");
 
     // The server would refuse this delete if the source published it.
     let mut own = Reading::new(db.settings(json!({"tables": ["other"], "separateTables": true})), &COLUMNS);
     own.rest();
-    db.sql("INSERT INTO other VALUES (1); DELETE FROM other");
-    assert_eq!(short(&own.rest()), "insert|other|{id:1}");
+    change(&db, "INSERT INTO other VALUES (1); DELETE FROM other");
+    assert_eq!(short(&own.rest()), "insert|other|{id:1} create|other|{} truncate|other|{} create|other|{}");
 }

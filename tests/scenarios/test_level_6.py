@@ -205,6 +205,8 @@ def test_default_dialect() -> None:
 def test_adopting_the_dialect() -> None:
     """The stored totals have no fractions, so only a reset gives the new ones."""
     job = totals_of_halves(laterRuns="incremental")
+    # A replay compiles the manifest too.
+    job.fails(advice.CODE, "dlq", "replay")
     adopt_behaviour(job)
     assert "--reset" in job.log()
     job.fails("state-would-be-lost")

@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn other_fields_travel_among_the_settings_and_reach_no_connector_or_plan() {
-        let (plain, marked) = (json!({"a": 1}), json!({"a": 1, "#otherFields": true}));
+        let plain = json!({"a": 1});
+        let marked = json!({"a": 1, "#otherFields": true});
         let sent = json!({"source": {"name": "in", "config": marked, "declared": [], "mode": Mode::Job}});
         let Request::Source(request) = Request::deserialize(&sent).unwrap() else { panic!("a discovery") };
         assert_eq!((&request.config, request.keeps_other_fields), (&plain, true));

@@ -36,7 +36,8 @@ impl Folder {
 
     /// An incremental job with these steps and sinks.
     fn command(&self, steps: &str, sinks: &str, flags: &[&str]) -> Command {
-        let (here, settings) = (self.path().display(), self.settings);
+        let here = self.path().display();
+        let settings = self.settings;
         let manifest = format!(
             "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: again}}\nspec:\n  mode: job\n  \
              laterRuns: incremental\n{settings}  sources:\n    \

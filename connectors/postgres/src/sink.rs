@@ -398,7 +398,8 @@ impl TypedSink for PostgresSink {
         mut context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let (rebuild, mut settings) = (context.rebuild.clone(), Settings::new(config)?);
+        let rebuild = context.rebuild.clone();
+        let mut settings = Settings::new(config)?;
         spelling::follow_table(&mut settings, &mut context.schema).await?;
         let publisher = committer::Publisher::open(settings, context, staging).await?;
         Ok(match rebuild {

@@ -88,7 +88,8 @@ impl Builder<'_> {
     }
 
     fn usage(&self, node: &Node, source: &SourcePlan, id: TaskId, reads_files: bool) -> Result<Usage> {
-        let (plan, registry) = (self.plan(), &self.components.registry);
+        let plan = self.plan();
+        let registry = &self.components.registry;
         let mut usage = Usage {
             applied_by: topology::applied_by(plan, node.id, registry),
             migration: topology::migration(plan, node.id, registry),

@@ -475,7 +475,8 @@ impl CommitterAbilities for Publisher {
 #[async_trait]
 impl Countable for Publisher {
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        let (context, table) = (self.context.clone(), self.target.config.table.clone());
+        let context = self.context.clone();
+        let table = self.target.config.table.clone();
         replace::holdings(&context, table, async { Ok(self.clearable().await? == Some(Clearable::Table(0))) })
             .await
     }

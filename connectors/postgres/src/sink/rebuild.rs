@@ -317,7 +317,8 @@ impl Rebuildable for Replacer {
     }
 
     async fn adopt_replayed(&mut self, rows: u64) -> Result<()> {
-        let (connection, own) = (self.sink.take_connection().await?, self.record());
+        let connection = self.sink.take_connection().await?;
+        let own = self.record();
         if self.sink.settings.existing.is_some() {
             return Ok(());
         }

@@ -124,7 +124,8 @@ async fn rows_wait_outside_the_target_until_their_commit() {
     let run = async || {
         let mut components = world.components();
         components.registry.sinks.insert("database", Arc::new(database.clone()));
-        let (log, metrics) = (world.log.clone(), Arc::new(Metrics::new(&plan)));
+        let log = world.log.clone();
+        let metrics = Arc::new(Metrics::new(&plan));
         crate::run(plan.clone(), 1, log, components, world.config.clone(), metrics, Shutdown::default()).await
     };
     *database.breaks.lock() = true;
@@ -146,14 +147,16 @@ async fn a_sink_does_not_start_without_the_rollbacks_that_it_promises() {
     let world = World::new(1, 10, 10);
     let database = Database { promises_rollback: true, ..Database::default() };
     let mut plan = plan(Mode::Job);
-    let (source, sink) = (plan.source("src", 1, None), plan.sink("out", 1));
+    let source = plan.source("src", 1, None);
+    let sink = plan.sink("out", 1);
     plan.edge(source, sink, Partition::RoundRobin);
     let NodeOutput::Sink(out) = &mut plan.0.nodes[1].output else { unreachable!("it is a sink") };
     out.connector = "database".into();
     let plan = Arc::new(plan.0);
     let mut components = world.components();
     components.registry.sinks.insert("database", Arc::new(database.clone()));
-    let (log, metrics) = (world.log.clone(), Arc::new(Metrics::new(&plan)));
+    let log = world.log.clone();
+    let metrics = Arc::new(Metrics::new(&plan));
     let run = crate::run(plan, 1, log, components, world.config.clone(), metrics, Shutdown::default());
     let error = run.await.expect_err("a rollback would leave its rows");
     assert!(error.to_string().contains("lacks the ability `Revertible`"), "{error}");
